@@ -28,7 +28,7 @@ MAX_TRACE_LINES = 20_000
 SHRINK_RUNS = 200
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+\b")
 SHRINK_S = 20.0
-"""Limits on the number and total time of reruns that find the faults which a failure needs."""
+"""Limits on the number and total CPU time of reruns that find the faults which a failure needs."""
 
 
 def make_sim(item: Any, seed: int, plan: Plan | None = None) -> SimCluster:
@@ -86,12 +86,12 @@ class Failure:
 
     def _shrink(self) -> None:
         """Remove faults as long as the test fails in the same way."""
-        began_s, runs, wanted = time.monotonic(), 0, _broken(self._error).what
+        began_s, runs, wanted = time.process_time(), 0, _broken(self._error).what
 
         def attempt(faults: Sequence[AnyFault]) -> bool:
             nonlocal runs
             runs += 1
-            if runs > SHRINK_RUNS or time.monotonic() - began_s > SHRINK_S:
+            if runs > SHRINK_RUNS or time.process_time() - began_s > SHRINK_S:
                 return False
             sim = make_sim(self._item, self._sim.world.seed, Plan.of(faults))
             sim.faults.fixed = True  # the test's own faults are already included, or were removed

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import socket
-import time
 
 import pytest
 
@@ -112,18 +111,18 @@ def test_when_descriptors_run_short_the_oldest_silent_ones_go() -> None:
                 client.close()
 
 
-def test_the_masters_end_gives_the_port_back_and_lets_its_last_words_leave() -> None:
+def test_the_masters_end_gives_the_port_back_and_lets_its_last_words_leave(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "LINGER_S", 2 * PATIENCE_S)
     with sharing() as port, port.connect(GREETING) as client, port.connect() as silent:
         with port.accept() as inner:
             inner.recv(100)
             inner.send(b"goodbye")
-        began_s = time.monotonic()
         port.control.close()
         assert client.recv(100) == b"goodbye"
         assert client.recv(100) == b""
         assert silent.recv(100) == b""
         port.thread.join(PATIENCE_S)
-        assert time.monotonic() - began_s < process.LINGER_S, "it waits for peers that are gone"
+        assert not port.thread.is_alive(), "it waits for peers that are gone"
         socket.create_server(("127.0.0.1", port.port)).close()
 
 

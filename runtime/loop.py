@@ -19,25 +19,25 @@ from mesos_actor.protocol.errors import ConfigError, InternalError, MesosActorEr
 from mesos_actor.protocol.ids import Address, Node, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.ports import Port
+from mesos_actor.runtime.commits import CommittingLoop
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop_signals import loop_signals
+from mesos_actor.runtime.pacing import Pacer
 from mesos_actor.runtime.store import Store
 from mesos_actor.runtime.supervisor import Supervisor
-from mesos_actor.runtime.turns import MessageLoop, PortCell, RuntimeSettings
+from mesos_actor.runtime.turns import PortCell, RuntimeSettings
 from mesos_actor.transport.transport import Deliver, LinkLost, Regulated, Transport
 
 __all__ = ["Runtime", "RuntimeSettings", "TransportFactory"]
 
 CROWDED_WAKE_NS = 2_000_000
 """How long turns run before yielding while the transport has a backlog, so that new requests are read soon."""
-PACE_WINDOW_NS = 10_000_000
-"""The window for measuring the message rate that decides whether a process is busy."""
 
 TransportFactory = Callable[[Deliver, LinkLost], Transport]
 """Creates the transport when the runtime starts, on its loop. Both callbacks are called on that loop's thread."""
 
 
-class Runtime(MessageLoop):
+class Runtime(CommittingLoop):
     """All actors and ports of one process, on asyncio.
 
     Add actors with `spawn` and ports with `add_port`, then either `run()`, or `async with runtime: await
@@ -66,9 +66,7 @@ class Runtime(MessageLoop):
         self._closed = False
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_us = 0
-        self._busy = False
-        self._window_ns = 0
-        self._window_handled = 0
+        self._pacer = Pacer(self.settings.pace_above)
         self._thread_lock = threading.Lock()
         self._thread_calls: deque[Callable[[], object]] = deque()
 
@@ -197,6 +195,14 @@ class Runtime(MessageLoop):
         if self._loop is not None:
             self._loop.call_later(delay_s, self._schedule)
 
+    def _schedule_threadsafe(self) -> None:
+        assert self._loop is not None
+        self._loop.call_soon_threadsafe(self._on_synced)
+
+    def _on_synced(self) -> None:
+        if self._sync is not None and not self._scheduled:
+            self._wake()
+
     def _wake(self) -> None:
         self._scheduled = False
         if self._stopping or self._failure is not None:
@@ -216,12 +222,12 @@ class Runtime(MessageLoop):
                     deadline_ns = min(deadline_ns, started_ns + CROWDED_WAKE_NS)
                 due_us = self._timers.next_due_us()
                 now_ns = time.monotonic_ns()
-                if not self._inbox and not self._urgent and (due_us is None or due_us > now_ns // 1_000):
+                idle = not self._inbox and not self._urgent and (due_us is None or due_us > now_ns // 1_000)
+                if idle and not self._pace(now_ns, due_us):
                     break
                 if now_ns > deadline_ns:
                     self._schedule()
                     return
-            self._pace(now_ns, due_us)
             self._set_alarm(due_us)
             if self.cells and not self.alive():
                 self._done.set()
@@ -229,27 +235,23 @@ class Runtime(MessageLoop):
             self._log("error", "runtime_failed", {"error": error}, "", "")
             self._fail(InternalError(f"the runtime failed: {error!r}"))
 
-    def _pace(self, now_ns: int, due_us: int | None) -> None:
-        """Sleep briefly under load, so that the next wake handles a larger batch. Never sleeps past a timer's deadline
-        or while messages are waiting.
-
-        Measured with 2,000 `true` tasks on 64 slots: without this, each task exit caused its own chain of wakes, frames
-        and commits through three processes.
-        """
-        pace_ms = self.settings.pace_ms
+    def _pace(self, now_ns: int, due_us: int | None) -> bool:
+        """Pause briefly under load (pacing.py), but never past a timer's deadline or the end of a commit. Returns
+        whether a commit has ended, so that another turn is needed."""
+        pace_ms, regulated = self.settings.pace_ms, self._regulated
         if not pace_ms:
-            return
-        elapsed_ns = now_ns - self._window_ns
-        if elapsed_ns >= PACE_WINDOW_NS:
-            # Client messages do not count; otherwise one client could slow down the replies to all others.
-            counted = self._handled - (0 if self._regulated is None else self._regulated.from_clients)
-            came = counted - self._window_handled
-            self._busy = came * PACE_WINDOW_NS > self.settings.pace_above * elapsed_ns
-            self._window_ns, self._window_handled = now_ns, counted
-        if self._regulated is not None and self._regulated.behind:
-            return
-        if self._busy and (due_us is None or due_us * 1_000 > now_ns + pace_ms * 1_000_000):
-            time.sleep(pace_ms / 1_000)
+            return False
+        # Client messages do not count; otherwise one client could slow down the replies to all others.
+        handled = self._handled - (0 if regulated is None else regulated.from_clients)
+        if not self._pacer.wants_pause(now_ns, handled) or (regulated is not None and regulated.behind):
+            return False
+        if due_us is not None and due_us * 1_000 <= now_ns + pace_ms * 1_000_000:
+            return False
+        if self._sync is not None:
+            return self._wait_for_sync(pace_ms / 1_000)
+        time.sleep(pace_ms / 1_000)
+        self._pacer.paused(handled)
+        return False
 
     def _set_alarm(self, due_us: int | None) -> None:
         if self._alarm is not None:
@@ -299,8 +301,7 @@ class Runtime(MessageLoop):
                 self._guarded(cell.name, cell.port.close)
         if self.transport is not None:
             self._guarded("transport", self.transport.close)
-        if self._store is not None:
-            self._guarded("store", self._store.close)
+        self._close_store()
 
 
 class RuntimeOutlet:

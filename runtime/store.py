@@ -6,7 +6,7 @@ share one transaction and one sync, which was measured to double an agent's thro
 
 A full disk is recoverable: a piece of the reserve is released (reserve.py). If that does not help, `commit` raises
 DiskFull, keeps the pending writes, and is retried later. Any other disk failure is a StorageError and stops the process
-(see turns.py).
+(see commits.py).
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ from mesos_actor.transport.codec import decode_record, encode_record
 
 Write = tuple[str, str, Record | None]
 """`(actor, key, record)`: store the record under this actor's key; None deletes the key."""
+Encoded = dict[tuple[str, str], bytes | None]
+"""`(actor, key)` -> the encoded record, or None if it is deleted."""
 
 MAX_KEY_CHARS = 1_024
 MAX_RECORD_BYTES = 64 * 1024 * 1024
@@ -63,8 +65,8 @@ class MemoryStore:
     def __init__(self, rows: dict[tuple[str, str], bytes] | None = None) -> None:
         #: (actor, key) -> the encoded record, as committed
         self.rows: dict[tuple[str, str], bytes] = {} if rows is None else rows
-        #: (actor, key) -> the encoded record, or None if deleted, since the last commit
-        self._open: dict[tuple[str, str], bytes | None] = {}
+        #: the writes since the last commit
+        self._open: Encoded = {}
         self.commits = 0
 
     def load(self, actor: str) -> dict[str, Record]:
@@ -87,6 +89,30 @@ class MemoryStore:
         self._open.clear()
 
 
+class Transaction:
+    """One commit of an SqliteStore. A failure is kept in `error`, and reported by SqliteStore.settle."""
+
+    def __init__(self, database: sqlite3.Connection, seals: Seals, writes: Encoded) -> None:
+        self._database = database
+        self.writes = writes
+        self.error: sqlite3.Error | None = None
+        kept = [(actor, key, data) for (actor, key), data in writes.items() if data is not None]
+        gone = [where for where, data in writes.items() if data is None]
+        try:
+            database.execute("BEGIN IMMEDIATE")
+            self.written = seals.write(database, kept, gone)
+        except sqlite3.Error as error:
+            self.error = error
+
+    def sync(self) -> None:
+        """Write the transaction and wait until it is durable. Any thread may call this; it releases the GIL."""
+        if self.error is None:
+            try:
+                self._database.execute("COMMIT")
+            except sqlite3.Error as error:
+                self.error = error
+
+
 class SqliteStore:
     """The store of a real process, at `path`; its directory is created if missing. `make_room` is called when the disk
     is full, and returns whether it freed space.
@@ -98,8 +124,8 @@ class SqliteStore:
     def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
         self.path = path
         self._make_room = make_room
-        #: (actor, key) -> the encoded record, or None if deleted, since the last commit
-        self._open: dict[tuple[str, str], bytes | None] = {}
+        #: the writes since the last commit
+        self._open: Encoded = {}
         self._failed = ""
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -142,29 +168,31 @@ class SqliteStore:
         self._open.update(encode_writes(writes))
 
     def commit(self) -> None:
+        if self._open or self._failed:
+            transaction = self.stage()
+            transaction.sync()
+            self.settle(transaction)
+
+    def stage(self) -> Transaction:
+        """Begin a commit of all applied writes, in SQLite's cache. Until `settle`, only `apply` may be called. Raises
+        StorageError if an earlier commit failed."""
         if self._failed:
             raise StorageError(self._failed)
-        if not self._open:
-            return
-        kept = [(actor, key, data) for (actor, key), data in self._open.items() if data is not None]
-        gone = [where for where, data in self._open.items() if data is None]
-        try:
-            self._write(kept, gone)
-        except sqlite3.Error as error:
-            self._write_without_room(kept, gone, error)
-        self._open.clear()
+        writes, self._open = self._open, {}
+        return Transaction(self._database, self._seals, writes)
 
-    def _write(self, kept: list[tuple[str, str, bytes]], gone: list[tuple[str, str]]) -> None:
-        database = self._database
-        database.execute("BEGIN IMMEDIATE")
-        written = self._seals.write(database, kept, gone)
-        database.execute("COMMIT")
-        self._seals.committed(written)
+    def settle(self, transaction: Transaction) -> None:
+        """Complete a commit whose `sync` has returned. Raises DiskFull and StorageError as `commit` does."""
+        try:
+            if transaction.error is not None:
+                transaction = self._retried(transaction.writes, transaction.error)
+        except DiskFull:
+            self._open = transaction.writes | self._open
+            raise
+        self._seals.committed(transaction.written)
         self._mark.set(self._seals)
 
-    def _write_without_room(
-        self, kept: list[tuple[str, str, bytes]], gone: list[tuple[str, str]], error: sqlite3.Error
-    ) -> None:
+    def _retried(self, writes: Encoded, error: sqlite3.Error) -> Transaction:
         """Retry a failed transaction once if the disk may have been full. Raises DiskFull if it still is, and
         StorageError for other failures."""
         if lacks_room(self.path, error) and not self._make_room():
@@ -172,19 +200,23 @@ class SqliteStore:
             raise _no_room(self.path) from error
         if _name_of(error) not in ("SQLITE_FULL", *_MAYBE_FULL):
             raise self._refused(error) from error
-        try:
-            self._roll_back()
-            self._write(kept, gone)
-        except sqlite3.Error as again:
-            if not lacks_room(self.path, again):
-                raise self._refused(again) from again
-            self._roll_back()
-            raise _no_room(self.path) from again
+        self._roll_back()
+        again = Transaction(self._database, self._seals, writes)
+        again.sync()
+        if again.error is None:
+            return again
+        if not lacks_room(self.path, again.error):
+            raise self._refused(again.error) from again.error
+        self._roll_back()
+        raise _no_room(self.path) from again.error
 
     def _roll_back(self) -> None:
         """Roll back, unless SQLite already has, as it does after most errors."""
-        if self._database.in_transaction:
-            self._database.execute("ROLLBACK")
+        try:
+            if self._database.in_transaction:
+                self._database.execute("ROLLBACK")
+        except sqlite3.Error as error:
+            raise self._refused(error) from error
 
     def close(self) -> None:
         """Also moves the log into the database, so that one file is left."""
@@ -275,7 +307,7 @@ def _opened(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
         # Private, because it holds task environments. SQLite gives its side files the same mode.
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
         version, seals = look_through(path)
-        database = sqlite3.connect(path, isolation_level=None)
+        database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
     except OSError as error:
         if error.errno in REFUSED:
             raise _no_room(path) from error
@@ -329,7 +361,7 @@ def _explained(path: Path, error: sqlite3.Error) -> str:
     return f"{path}: {error} ({name or type(error).__name__})"
 
 
-def _overlaid(actor: str, kept: dict[str, bytes], still_open: dict[tuple[str, str], bytes | None]) -> dict[str, Record]:
+def _overlaid(actor: str, kept: dict[str, bytes], still_open: Encoded) -> dict[str, Record]:
     for (owner, key), data in still_open.items():
         if owner != actor:
             continue
@@ -345,9 +377,9 @@ def decode_rows(kept: dict[str, bytes]) -> dict[str, Record]:
     return {key: decode_record(kept[key]) for key in sorted(kept)}
 
 
-def encode_writes(writes: Iterable[Write]) -> dict[tuple[str, str], bytes | None]:
+def encode_writes(writes: Iterable[Write]) -> Encoded:
     """Encode writes by (actor, key); the last write of a key wins, and None deletes it. Raises LocalError."""
-    found: dict[tuple[str, str], bytes | None] = {}
+    found: Encoded = {}
     for actor, key, record in writes:
         if not key or len(key) > MAX_KEY_CHARS:
             raise LocalError(f"key {key[:80]!r} of actor {actor!r}: must have 1 to {MAX_KEY_CHARS} characters")

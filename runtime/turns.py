@@ -2,16 +2,7 @@
 
 A **turn** handles at most `turn_messages` timers and as many messages, commits all their Persists in one transaction,
 releases the Sends that waited for it, and flushes ports and transport. One sync and one frame per peer thus serve up to
-64 messages, and no state is visible to others before it is durable.
-
-**If the disk is full, dependent messages wait.** Actors keep handling messages. Their Sends are held, as during any
-sync, and the commit is retried every ROOM_RETRY_S until there is space. Only messages that free space are sent
-immediately (Context.send_at_once).
-
-**Any other disk failure stops the process.** The actors' state no longer matches the disk, so nothing more may be sent:
-the turn's Sends are dropped, no `on_stop` runs, and `wait` raises the StorageError. For an agent this is safe and
-simple: its tasks keep running under the launcher, and the restarted agent recovers from the committed records and the
-launcher. For a master it causes a failover. Continuing without the disk would be neither safe nor simple.
+64 messages, and no state is visible to others before it is durable. See commits.py.
 """
 
 from __future__ import annotations
@@ -26,21 +17,17 @@ from typing import Any
 import msgspec
 
 from mesos_actor.actors.actor import Send
-from mesos_actor.protocol.errors import ConfigError, DiskFull, InternalError, MesosActorError, StorageError, Unavailable
+from mesos_actor.protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
 from mesos_actor.protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
-from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.ports import LinkListener, Port, Urgent
-from mesos_actor.runtime.actor_system import LOCAL, ActorSystem, Cell, Write
+from mesos_actor.runtime.actor_system import LOCAL, ActorSystem, Cell
 from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.store import Store
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.runtime.timers import Timers
 from mesos_actor.transport.transport import Regulated, Transport
-
-ROOM_RETRY_S = 0.2
-"""The retry interval for a commit that failed on a full disk."""
 
 
 class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,8 +43,9 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a busy process that owns its loop sleeps after a wake, so that new messages share one turn, one commit
     and one frame per peer. 0: never. An idle process never sleeps."""
     pace_above: int = 30
-    """A process is busy above this many messages per `PACE_WINDOW_NS` (10 ms). Sequential tasks on an idle cluster must
-    stay below it: they cause about 22 on an agent and 11 on a master."""
+    """A process is busy above this many messages in 10 ms. See pacing.py."""
+    commit_thread: bool = False
+    """Whether an SqliteStore is synced on a thread, while the loop handles further messages."""
     max_inbox: int = 1_000_000
     """Messages queued in this process. With a transport.Regulated, remote messages wait in the transport. Other
     transports may fill the inbox to this limit; then the newest message is dropped and counted (links may lose
@@ -66,7 +54,7 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_urgent: int = 10_000
     """Messages waiting for urgent ports; past it the newest is dropped and counted."""
     max_held: int = 1_000_000
-    """Messages held because the disk is full. Above it, the process terminates with the StorageError."""
+    """Messages held for a commit. Above it, the loop waits for a slow disk, and a full disk terminates the process."""
     max_thread_calls: int = 10_000
     """Calls from other threads that wait for the loop; past it `call_threadsafe` raises Unavailable."""
     drain_ms: int = 5_000
@@ -104,7 +92,7 @@ _Target = Cell | PortCell | LostLink
 class MessageLoop(ActorSystem):
     """Queues and delivers the messages of one process's actors and ports. See the module docstring."""
 
-    def __init__(self, store: Store | None, log: Log, supervisor: Supervisor, settings: RuntimeSettings) -> None:
+    def __init__(self, log: Log, supervisor: Supervisor, settings: RuntimeSettings) -> None:
         super().__init__(supervisor)
         self.settings = settings
         self.log = log
@@ -113,7 +101,6 @@ class MessageLoop(ActorSystem):
         self.transport: Transport | None = None
         #: the transport, if it supports backpressure
         self._regulated: Regulated | None = None
-        self._store = store
         self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
         self._seeds = random.SystemRandom()
         self._timers = Timers()
@@ -128,11 +115,6 @@ class MessageLoop(ActorSystem):
         self._ports: list[PortCell] = []
         #: ports that had a message in this turn
         self._to_flush: list[PortCell] = []
-        #: cells whose Persists wait for the end of the turn
-        self._unsynced: list[Cell] = []
-        self._held: list[tuple[Cell, str, Address, Message]] = []
-        #: when the disk was found full, and when the next commit is tried; 0 while there is room
-        self._full_since_ns = self._try_again_ns = 0
         self._failure: MesosActorError | None = None
         self._stopping = False
         #: messages handled since the start
@@ -143,8 +125,8 @@ class MessageLoop(ActorSystem):
         """Schedule a turn, unless one is already scheduled."""
 
     @abstractmethod
-    def _schedule_later(self, delay_s: float) -> None:
-        """Schedule a turn after `delay_s`."""
+    def _commit(self) -> bool:
+        """Advance the commit of Persists, and release the Sends that are safe. Returns False after a storage error."""
 
     @abstractmethod
     def _fail(self, error: MesosActorError) -> None:
@@ -252,6 +234,8 @@ class MessageLoop(ActorSystem):
             if ended_ns - started_ns > slow_ns:
                 self._check_slow(target, type(message).__name__, ended_ns - started_ns)
             started_ns = ended_ns
+        if count and not inbox and not self._stopping:
+            self._fire_due()  # so that an update and the offer of the freed resources leave in one frame
         self._finish_turn()
 
     def _turn_rarer(
@@ -272,7 +256,7 @@ class MessageLoop(ActorSystem):
 
     def _finish_turn(self) -> None:
         """Commit, release the held Sends, then flush."""
-        if self._unsynced and not self._commit():
+        if not self._commit():
             return
         ports, self._to_flush = self._to_flush, []
         for cell in ports:
@@ -281,45 +265,6 @@ class MessageLoop(ActorSystem):
             self.transport.flush()
         if len(self._inbox) > 2 * self.settings.max_inbox:
             self._fail(InternalError(f"{len(self._inbox)} messages wait in this process: its actors flood each other"))
-
-    def _commit(self) -> bool:
-        """Commit pending Persists and release their Sends, which stay held if the disk is full. Returns False on a
-        fatal storage error."""
-        assert self._store is not None
-        if self._full_since_ns and time.monotonic_ns() < self._try_again_ns:
-            return True
-        try:
-            self._store.commit()
-        except DiskFull as error:
-            return self._wait_for_room(error)
-        except StorageError as error:
-            self._held = []
-            self._fail(error)
-            return False
-        if self._full_since_ns:
-            full_s = round((time.monotonic_ns() - self._full_since_ns) / 1e9, 1)
-            self._full_since_ns = 0
-            self._log("info", "records_kept_again", {"after_s": full_s, "held": len(self._held)}, "", "")
-        held, self._held = self._held, []
-        for cell in self._unsynced:
-            cell.holding = False
-        self._unsynced.clear()
-        for cell, cause, to, message in held:
-            self._route(cell, cause, to, message)
-        return True
-
-    def _wait_for_room(self, error: DiskFull) -> bool:
-        """Keep Sends held and schedule a retry of the commit. Returns False if more than `max_held` are held."""
-        now_ns = time.monotonic_ns()
-        if len(self._held) > self.settings.max_held:
-            self._fail(error)
-            return False
-        if not self._full_since_ns:
-            self._full_since_ns = now_ns
-            self._log("error", "records_wait_for_disk", {"text": str(error)}, "", "")
-        self._try_again_ns = now_ns + int(ROOM_RETRY_S * 1e9)
-        self._schedule_later(ROOM_RETRY_S)
-        return True
 
     def _guarded(self, name: str, call: Callable[[], object]) -> None:
         """Call a port or a caller's function. Exceptions are logged; a StorageError terminates the process."""
@@ -378,21 +323,6 @@ class MessageLoop(ActorSystem):
 
     def _sometimes(self, name: str) -> Callable[[str], bool] | None:
         return None
-
-    def _load(self, name: str) -> Mapping[str, Record]:
-        if self._store is None:
-            raise StorageError(f"actor {name!r}: is durable, but this process was given no store")
-        return self._store.load(name)
-
-    def _keep(self, cell: Cell, writes: list[Write]) -> None:
-        assert self._store is not None, "_load has refused durable actors without a store"
-        self._store.apply(writes)
-        if not cell.holding:
-            cell.holding = True
-            self._unsynced.append(cell)
-
-    def _hold(self, cell: Cell, cause: str, to: Address, message: Message) -> None:
-        self._held.append((cell, cause, to, message))
 
     def _route(self, cell: Cell, cause: str, to: Address, message: Message) -> None:
         target = self._routes.get(to)

@@ -231,7 +231,7 @@ class Daemon:
             raise ConfigError(
                 f"work_dir: {work_dir} cannot be used: {error.strerror}; name a directory this user may write to"
             ) from None
-        settings = RuntimeSettings(pace_ms=PACE_MS, pace_above=PACE_ABOVE[self.part.role])
+        settings = RuntimeSettings(pace_ms=PACE_MS, pace_above=PACE_ABOVE[self.part.role], commit_thread=True)
         runtime = Runtime(transport=self._open_transport, store=store, log=self.log, settings=settings)
         if self.part.role in ("master", "both"):
             self._add_master(runtime)

@@ -20,7 +20,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.records import UserRecord
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ports import Outlet
-from mesos_actor.runtime import turns
+from mesos_actor.runtime import commits
 from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.store import MemoryStore
@@ -181,7 +181,7 @@ def test_a_broken_disk_stops_the_process_and_nothing_unsafe_is_shown() -> None:
 
 
 def test_while_the_disk_is_full_only_what_makes_room_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(turns, "ROOM_RETRY_S", 0.001)
+    monkeypatch.setattr(commits, "ROOM_RETRY_S", 0.001)
 
     class Keeper(Forwarder):
         def on_message(self, ctx: Context, sender: Address, message: Message) -> None:

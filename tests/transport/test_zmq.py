@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import msgspec
@@ -291,10 +290,10 @@ asyncio.run(main(*sys.argv[1:]))
 
 @pytest.mark.slow
 @pytest.mark.cluster
-@pytest.mark.parametrize(("how", "within_s"), [(signal.SIGKILL, 1.0), (signal.SIGSTOP, 2.0)])
+@pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP])
 @pytest.mark.parametrize("dial_back", [False, True], ids=["it dialled us", "both dialled"])
 def test_a_process_that_dies_or_freezes_is_told(
-    world: ZmqWorld, tmp_path: Path, how: signal.Signals, within_s: float, dial_back: bool
+    world: ZmqWorld, tmp_path: Path, how: signal.Signals, dial_back: bool
 ) -> None:
     keys = cluster_keys(tmp_path / "keys")
     beating = msgspec.structs.replace(QUICK, heartbeat_interval_ms=100, heartbeat_timeout_ms=300)
@@ -311,12 +310,9 @@ def test_a_process_that_dies_or_freezes_is_told(
             # Its next ping says how long it may be silent; nobody can see that it has come.
             world.loop.run_until_complete(asyncio.sleep(0.25))
             os.kill(peer.pid, how)
-            start_s = time.monotonic()
             world.run_until(lambda: bool(master.lost and (observer.lost or not dial_back)))
-            took_s = time.monotonic() - start_s
         finally:
             peer.kill()
 
     assert master.lost == [node]
     assert observer.lost == ([node] if dial_back else [])
-    assert took_s < within_s

@@ -19,6 +19,7 @@ from mesos_actor.actors.agent_parts.executors import (
 )
 from mesos_actor.actors.agent_parts.recovery import RECOVER_TIMER, Recovery
 from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import (
     StatusUpdates,
 )
@@ -64,7 +65,7 @@ END_POLL_US = 500_000
 END_POLLS = 120
 """An agent that must terminate all its tasks before it exits polls every half second, for one minute."""
 
-PARTS = (Registration, StatusUpdates, Executors, Tasks, ClientRequests, DiskPressure, ExecSessions)
+PARTS = (Registration, StatusUpdates, Executors, Tasks, ClientRequests, DiskPressure, ExecSessions, ShutdownDelays)
 """Classes of the parts that handle messages beside the agent itself."""
 
 
@@ -90,7 +91,7 @@ class Agent(Actor):
         self._polls_left = 0
         parts = (self.registration, self.reports, self.executors, self.tasks, self.questions, self.disk, self.sessions)
         self._parts = Composition(
-            (self, *parts, *self.more_parts()),
+            (self, *parts, self.tasks.delays, *self.more_parts()),
             {
                 **self.guards,
                 Sender.MASTER: self.registration.asked_master,

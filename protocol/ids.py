@@ -61,6 +61,11 @@ def node_of(where: Address) -> Node:
     return Node(where.rpartition("/")[0])
 
 
+def host_of(where: Address) -> str:
+    """The host name or IP address in a TCP address, without brackets."""
+    return node_of(where).removeprefix("tcp://").rpartition(":")[0].strip("[]")
+
+
 def actor_of(where: Address) -> str:
     """The actor part of an address."""
     return where.rpartition("/")[2]

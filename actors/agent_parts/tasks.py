@@ -20,6 +20,7 @@ from mesos_actor.actors.agent_parts.launches import (
     with_mesos_environment,
 )
 from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import COMPLETION_TIMER, StatusUpdates
 from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
 from mesos_actor.actors.composition import timer
@@ -66,6 +67,7 @@ class Tasks:
         self._reports = reports
         self._executors = executors
         self._workload = workload
+        self.delays = ShutdownDelays(workload)
         #: Called with every exit of a container, possibly more than once.
         self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
 
@@ -241,6 +243,7 @@ class Tasks:
         if run.stream.terminal:
             return
         run.killed_by = message.killed_by or run.killed_by
+        run.owes_delay &= message.grace_ms != 0
         grace_ms = message.grace_ms if message.grace_ms >= 0 else max(0, run.task.kill_grace_ms)
         if run.executor is not None:
             self._executors.kill(ctx, run.executor, run, grace_ms)
@@ -252,7 +255,8 @@ class Tasks:
         run.kill_grace_ms = grace_ms
         if run.stream.state is TaskState.RUNNING:
             self._reports.send_state(ctx, run, TaskState.KILLING)
-        ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
+        if not self.delays.postpone(ctx, run, grace_ms):
+            ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
 
     def kill_group(self, ctx: Context, framework_id: FrameworkId, group: str) -> None:
         """Kill the live tasks of a task group, because one of its tasks has failed or cannot start."""

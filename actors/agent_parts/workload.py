@@ -51,6 +51,7 @@ class TaskRun:
         "kill_grace_ms",
         "killed_by",
         "overdue",
+        "owes_delay",
         "pid",
         "role",
         "stream",
@@ -74,6 +75,8 @@ class TaskRun:
         self.killed_by = Principal("")
         #: Its `max_completion_ms` has passed.
         self.overdue = False
+        #: Its shutdown delay must pass before the first signal.
+        self.owes_delay = task.shutdown_delay_ms > 0
 
     @property
     def record_key(self) -> str:

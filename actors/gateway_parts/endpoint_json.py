@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.gateway_parts.discovery import discovery_json
 from mesos_actor.actors.gateway_parts.message_parts import KeptTexts
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.actors.gateway_parts.mirrored_words import (
@@ -307,4 +308,6 @@ def task_json(row: TaskRow) -> Json:
     }
     if row.labels:
         found["labels"] = labels_json(row.labels)
+    if row.discovery is not None:
+        found["discovery"] = discovery_json(row.discovery)
     return found

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.gateway_parts.discovery import discovery_json
 from mesos_actor.actors.gateway_parts.endpoint_json import full
 from mesos_actor.actors.gateway_parts.mirror_events import Transition
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
@@ -198,6 +199,8 @@ def task_message(row: TaskRow, history: Sequence[Transition] | None = None) -> J
             found["statuses"][-1]["healthy"] = row.healthy
     if row.labels:
         found["labels"] = labels_json(row.labels)
+    if row.discovery is not None:
+        found["discovery"] = discovery_json(row.discovery)
     return found
 
 

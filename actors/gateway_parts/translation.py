@@ -10,8 +10,9 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+from mesos_actor.actors.gateway_parts.discovery import discovery_of
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId, id_error
+from mesos_actor.protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
 from mesos_actor.protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     UNLIMITED,
@@ -153,7 +154,7 @@ def attributes_json(attributes: Attributes) -> list[Json]:
 
 def url_json(host: str, address: str, port: int) -> Json:
     """Return the mesos.v1.URL of an agent. The IP address is taken from its actor's `address`."""
-    ip = address.removeprefix("tcp://").rpartition("/")[0].rpartition(":")[0].strip("[]")
+    ip = host_of(Address(address))
     return {"scheme": "http", "address": {"hostname": host, "ip": ip, "port": port}, "path": "/slave(1)"}
 
 
@@ -199,6 +200,7 @@ def task_of(info: Json) -> Task:
         command=command_of(info["command"], info.get("container")) if "command" in info else None,
         executor=executor_of(info["executor"]) if "executor" in info else None,
         name=info["name"],
+        discovery=discovery_of(info["discovery"]) if "discovery" in info else None,
         data=info.get("data", b""),
         kill_grace_ms=DEFAULT_KILL_GRACE_MS if grace is None else duration_ms(grace),
         max_completion_ms=duration_ms(info["max_completion_time"]) if "max_completion_time" in info else 0,

@@ -106,6 +106,7 @@ class Rows:
             task.summary.name,
             task.summary.labels,
             task.healthy,
+            discovery=task.summary.discovery,
         )
 
     def _offer(self, offer_id: OfferId, found: dict[str, list[Any]]) -> None:

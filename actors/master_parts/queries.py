@@ -18,6 +18,7 @@ from msgspec.structs import asdict, replace
 
 from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
+from mesos_actor.actors.master_parts import endpoints
 from mesos_actor.actors.master_parts.agent_conditions import lasting, obstacles
 from mesos_actor.actors.master_parts.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.entries import AgentEntry, FrameworkEntry, TaskEntry
@@ -88,7 +89,8 @@ def answer(view: View, query: Query) -> QueryResult | str:
         scanned += work
         row = build() if build is not None else None
         if row is not None and (
-            query.what == "why" or all(_text(row.get(key)) == value for key, value in query.match.items())
+            query.what in ("why", "endpoints")
+            or all(_text(row.get(key)) == value for key, value in query.match.items())
         ):
             rows.append(_encoded(row))
             size += len(rows[-1])
@@ -480,6 +482,7 @@ _SOURCES: dict[str, tuple[Callable[[View, Mapping[str, str], Any], Iterable[Cand
     "frameworks": (_frameworks, _number_place),
     "tasks": (_tasks, _task_place),
     "offers": (_offers, _offer_place),
+    "endpoints": (lambda view, match, at: endpoints.candidates(view.cluster, view.term, match, at), endpoints.position),
     "roles": (_roles, str),
     "why": (_why, _number_place),
 }

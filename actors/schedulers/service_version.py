@@ -14,13 +14,14 @@ from mesos_actor.actors.schedulers.placement import fill
 from mesos_actor.actors.schedulers.specs import ServiceSpec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
 from mesos_actor.protocol.messages.values import Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources
 
 NUMBERS_BYTES = 256
 """Size allowed for a task beyond its command and resources: the numbers in its id and environment."""
 PORT_BYTES = 32
-"""Size allowed for one environment variable that holds a port."""
+"""Size allowed for one port in the environment and the discovery metadata."""
 
 
 class Version:
@@ -30,6 +31,7 @@ class Version:
         where = f"service ({spec.name})"
         self.number = number
         self.spec = spec
+        self.shutdown_delay_ms = spec.shutdown_delay_ms(where)
         self.command = spec.to_command()
         self.resources = spec.resources(where)
         self.constraints = spec.parsed_constraints(where)
@@ -44,7 +46,7 @@ class Version:
     def _of_the_task(self) -> tuple[Any, ...]:
         publish = self.spec.container.publish if self.spec.container is not None else ()
         plain = (self.command, self.resources, self.constraints, self.limits, self.grace_ms)
-        return (*plain, self.spec.ports, publish)
+        return (*plain, self.spec.ports, publish, self.shutdown_delay_ms)
 
     def with_service_of(self, spec: ServiceSpec) -> ServiceSpec:
         """This version's spec, with the service-level settings of `spec`."""
@@ -72,18 +74,23 @@ class Version:
         """The maximum encoded size of a task with any of these bundles."""
         nothing = Resources(())
         plain = Task(TaskId(""), nothing, self.command, name=self.spec.name, limits=self.limits)
-        size = task_bytes(plain) + NUMBERS_BYTES + len(self.spec.name) + self.spec.ports * PORT_BYTES
+        size = task_bytes(plain) + NUMBERS_BYTES + len(self.spec.name)
+        size += (self.spec.ports + len(self.spec.fixed_ports())) * PORT_BYTES
         return size + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
 
     def task(self, task_id: TaskId, index: int, resources: Resources) -> tuple[Task, tuple[int, ...]]:
         """The task of this version for copy `index`, and the numbers of its ports."""
         command, ports = self.spec.port_command(self.command, resources)
         command.env[INDEX] = str(index)
+        fixed = self.spec.fixed_ports()
         task = Task(
             task_id=task_id,
             name=self.spec.name,
             resources=resources,
             command=command,
+            # Without fixed ports, the order of the resources is already that of PORT0, PORT1, ...
+            discovery=Discovery(ports=tuple(map(NamedPort, (*ports, *fixed)))) if fixed else None,
+            shutdown_delay_ms=self.shutdown_delay_ms,
             kill_grace_ms=self.grace_ms,
             limits=self.limits,
         )

@@ -30,10 +30,13 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_error
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from mesos_actor.protocol.validation.rules import command_error
 
 ITEM = "MESOS_ACTOR_ITEM"
 """The environment variable that holds an instance's item of `each`."""
+SHUTDOWN_DELAY_MS = 3_000
+"""The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
 MAX_GROUPS = 1_000
 """The most task groups a batch may have."""
 
@@ -266,6 +269,20 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """How long the copies keep running without the scheduler. A change takes effect at the scheduler's next start."""
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
+    shutdown_delay: Amount | None = None
+    """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
+
+    def shutdown_delay_ms(self, where: str) -> int:
+        """The shutdown delay, or its default. Raises InvalidInput."""
+        if self.shutdown_delay is None:
+            return SHUTDOWN_DELAY_MS if self.ports or self.fixed_ports() else 0
+        delay_ms = duration_ms(self.shutdown_delay, f"{where}.shutdown_delay")
+        if delay_ms > MAX_SHUTDOWN_DELAY_MS:
+            raise InvalidInput(
+                f"{where}.shutdown_delay: {shown(self.shutdown_delay)} is longer than "
+                f"{MAX_SHUTDOWN_DELAY_MS // 1_000} s; use kill_grace for requests that take long"
+            )
+        return delay_ms
 
     def check(self, where: str = "service") -> None:
         Shape.check(self, where)
@@ -274,6 +291,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         check_role(self.role)
         for field in ("backoff", "backoff_max", "failover_timeout"):
             duration_ms(getattr(self, field), f"{where}.{field}")
+        self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
 
     def check_names(self) -> None:

@@ -24,6 +24,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "work": ("run", "submit", "wait", "kill", "teardown", "logs"),
     "exec_command": ("exec", "attach", "signal"),
     "show": ("status", "agents", "frameworks", "tasks", "offers", "roles", "why", "top"),
+    "discovery": ("endpoints", "dns"),
     "masters": ("masters",),
     "registry": ("registry",),
     "simulate": ("sim", "replay"),

@@ -17,7 +17,9 @@ MAX_PAGE = 1_000
 
 class Query(Message, frozen=True):
     """Queries the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`, `why`. `match`
-    filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`). Answer: QueryResult, or Refused."""
+    filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`). Answer: QueryResult, or Refused.
+
+    `endpoints` lists the ready tasks of `{"service": …}`."""
 
     operation_id: Id[OperationId]
     what: Id[str]

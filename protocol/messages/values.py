@@ -22,6 +22,7 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.base import Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Tasks, Text, Variables
+from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -226,6 +227,10 @@ class Task(Value, frozen=True):
     group_executor: Id[ExecutorId] = ExecutorId("")
     """The id of Mesos' default executor, which several groups may share. It has no process. The framework gets
     ExecutorLost when it has acknowledged the end of the last task with this id on an agent."""
+    discovery: Discovery | None = None
+    shutdown_delay_ms: int = 0
+    """For a command task: the time between the KILLING update and the first signal, in which proxies stop using the
+    task. A kill that asks for a grace period of 0 does not wait."""
 
     @property
     def executor_id(self) -> ExecutorId:
@@ -402,6 +407,7 @@ class TaskReport(Value, frozen=True):
     """The id of the newest update of its stream, empty when none is waiting."""
     history: tuple[tuple[int, str, str, str], ...] = ()
     """`(time_us, state, reason, message)` since launch, oldest first, on the agent's clock (actors/task_history.py)."""
+    discovery: Discovery | None = None
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):
@@ -409,10 +415,11 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
 
     name: str = ""
     labels: Variables = {}
+    discovery: Discovery | None = None
 
     @classmethod
     def of(cls, task: Task | TaskReport) -> TaskSummary:
-        return cls(task.name, task.labels)
+        return cls(task.name, task.labels, task.discovery)
 
 
 class ExecutorReport(Value, frozen=True):

@@ -31,6 +31,7 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text, Variables
+from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.messages.values import AgentInfo, Condition, FrameworkInfo
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
@@ -130,6 +131,7 @@ class TaskRow(Value, frozen=True):
     labels: Variables = {}
     healthy: bool | None = None
     """The result of the last health check. None: no health check, or no result reported to this leader."""
+    discovery: Discovery | None = None
 
 
 class OfferRow(Value, frozen=True):

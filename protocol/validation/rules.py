@@ -41,6 +41,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.container import container_error
+from mesos_actor.protocol.validation.discovery import discovery_error, shutdown_delay_error
 from mesos_actor.protocol.validation.limits import executor_task_error, limits_error
 from mesos_actor.protocol.validation.network import published_error
 from mesos_actor.protocol.validation.output_limit import output_error
@@ -89,6 +90,10 @@ def task_error(
         return _duration_error("Task's 'kill_grace_ms'", task.kill_grace_ms)
     if not 0 <= task.max_completion_ms <= MAX_DURATION_MS:
         return _duration_error("Task's 'max_completion_ms'", task.max_completion_ms)
+    if task.shutdown_delay_ms and (problem := shutdown_delay_error(task)):
+        return problem
+    if task.discovery is not None and (problem := discovery_error(task.discovery)):
+        return problem
     if len(task.name) > MAX_NAME_CHARS:
         return f"Task's 'name' must not be longer than {MAX_NAME_CHARS} characters"
     if len(task.labels) > MAX_FEW:

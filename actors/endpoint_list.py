@@ -1,0 +1,52 @@
+"""A client's list of a service's endpoints, kept up to date from the master's `endpoints` query."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from mesos_actor.protocol.messages.discovery import NamedPort
+
+
+class Endpoint(msgspec.Struct, frozen=True):
+    """The address of one ready task."""
+
+    task_id: str
+    framework_id: str
+    agent_id: str
+    hostname: str
+    host: str
+    """The IP address, or the host name, that the task's agent advertises."""
+    ports: tuple[NamedPort, ...]
+
+    def address(self, port_name: str = "") -> str | None:
+        """`HOST:PORT` of the named port, or None if the task has no such port. Without a name: the address of the first
+        port, or only the host if the task has no ports."""
+        port = next((port for port in self.ports if port_name in ("", port.name)), None)
+        if port is None:
+            return None if port_name else self.host
+        return f"[{self.host}]:{port.number}" if ":" in self.host else f"{self.host}:{port.number}"
+
+
+class EndpointList(msgspec.Struct, frozen=True):
+    """The endpoints of one service."""
+
+    endpoints: tuple[Endpoint, ...] = ()
+    exists: bool = False
+    """Whether a framework answers to the service's name."""
+    recovering_agents: int = 0
+    """The number of agents that have not reported their tasks to the current leader."""
+
+    def updated(self, rows: Sequence[Mapping[str, Any]]) -> EndpointList:
+        """Return the list after a query that gave `rows`. Endpoints on recovering agents stay, so that a change of
+        leader does not empty the list."""
+        start = max((at for at, row in enumerate(rows) if row["kind"] == "service"), default=None)
+        if start is None:
+            return EndpointList()
+        recovering = set(rows[start]["recovering_agents"])
+        kept = [one for one in self.endpoints if one.agent_id in recovering]
+        listed = msgspec.convert(rows[start + 1 :], list[Endpoint])
+        by_task = {(one.framework_id, one.task_id): one for one in (*kept, *listed)}
+        return EndpointList(tuple(by_task[key] for key in sorted(by_task)), True, len(recovering))

@@ -1,0 +1,109 @@
+"""Commands for service discovery."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from mesos_actor.apps.cli.output import Column, Row, note, print_rows
+
+if TYPE_CHECKING:
+    from mesos_actor.actors.endpoint_list import Endpoint
+
+COLUMNS = (
+    Column("ADDRESS", "address"),
+    Column("TASK", "task_id"),
+    Column("HOST", "hostname"),
+    Column("PORTS", lambda row: [f"{port['name']}:{port['number']}" for port in row["ports"]]),
+)
+
+
+def register(app: typer.Typer) -> None:
+    """Add this module's commands."""
+    app.command()(endpoints)
+    app.command()(dns)
+
+
+def endpoints(
+    service: Annotated[str, typer.Argument(help="A service's name, TASK.FRAMEWORK, or a framework id.")],
+    watch: Annotated[
+        bool, typer.Option("--watch", "-w", help="Print all addresses on one line, and again after each change.")
+    ] = False,
+    port: Annotated[str, typer.Option(metavar="NAME", help="Use this port, such as port1, not the first.")] = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """List the addresses of a service's ready copies.
+
+    A copy leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
+    and --json, each line is a JSON array. A watch continues through changes of leader and outages of the masters.
+    """
+    from mesos_actor.runtime.client import Client, blocking
+    from mesos_actor.runtime.endpoints import read_endpoints, watch_endpoints
+
+    async def once(client: Client) -> None:
+        found = await read_endpoints(client, service)
+        print_rows(_rows(found.endpoints, port), COLUMNS, as_json, f"{service} has no endpoints")
+        if found.recovering_agents:
+            note(f"mesos-actor: {found.recovering_agents} agents are recovering; their copies are not listed")
+
+    async def follow(client: Client) -> None:
+        async for found in watch_endpoints(client, service, lambda error: note(f"mesos-actor: {error} Trying again.")):
+            rows = _rows(found, port)
+            print(json.dumps(rows) if as_json else " ".join(row["address"] for row in rows), flush=True)
+
+    blocking(masters, key_dir, insecure, timeout, follow if watch else once)
+
+
+def dns(
+    bind: Annotated[
+        str, typer.Option(metavar="HOST", help="The address to listen on. DNS clients are not authenticated.")
+    ] = "127.0.0.1",
+    port: Annotated[
+        int, typer.Option(metavar="N", parser=whole(0, 65_535), help="The UDP and TCP port; 0: any free one.")
+    ] = 8053,
+    domain: Annotated[str, typer.Option(metavar="NAME", help="The zone to serve.")] = "mesos",
+    ttl: Annotated[
+        int, typer.Option(metavar="SECONDS", parser=whole(0, 3_600), help="How long clients may cache an answer.")
+    ] = 1,
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """Serve the endpoints of all services by DNS, in the foreground.
+
+    SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports.
+    """
+    import asyncio
+    from functools import partial
+
+    from mesos_actor.apps.name_server.cache import EndpointCache
+    from mesos_actor.apps.name_server.server import serving
+    from mesos_actor.apps.name_server.zone import Zone
+    from mesos_actor.runtime.client import Client, blocking
+    from mesos_actor.runtime.endpoints import refreshed
+
+    async def serve(client: Client) -> None:
+        cache = EndpointCache(partial(refreshed, client), lambda text: note(f"mesos-actor: {text}"))
+        async with serving(Zone(domain, ttl, cache.look_up), bind, port) as bound:
+            note(f"serving the zone {domain} on {bind}, port {bound}")
+            await asyncio.Event().wait()
+
+    blocking(masters, key_dir, insecure, timeout, serve)
+
+
+def _rows(found: Sequence[Endpoint], port_name: str) -> list[Row]:
+    import msgspec
+
+    rows: list[Row] = [{**msgspec.to_builtins(one), "address": at} for one in found if (at := one.address(port_name))]
+    if found and not rows:
+        note(f"mesos-actor: --port {port_name}: no ready copy has such a port; without --port, all ports are shown")
+    return rows

@@ -1,0 +1,114 @@
+"""The endpoints of a service in a simulated cluster."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
+from mesos_actor.actors.endpoint_list import EndpointList
+from mesos_actor.actors.master_parts import endpoints
+from mesos_actor.actors.schedulers.batch import Batch
+from mesos_actor.actors.schedulers.service import Service
+from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.clients import KillByOperator
+from mesos_actor.simulation.world.world import InvariantViolation
+from mesos_actor.testing import SimCluster, cluster
+
+WEB = {"name": "web", "command": ["sleep", "1000000"], "instances": 2, "ports": 2}
+BOTH = ["web.0.1", "web.1.1"]
+
+
+def serving(masters: int = 1, **fields: Any) -> SimCluster:
+    sim = cluster(agents=2, masters=masters, resources="cpus:4;mem:1024;ports:[100-199]")
+    sim.until(lambda: all(agent.agent_id for agent in sim.agents))
+    sim.add_framework(lambda: Service(service_spec(WEB | fields)))
+    sim.until(lambda: sim.leading() is not None and listed(sim) == BOTH)
+    return sim
+
+
+def rows(sim: SimCluster, service: str = "web", after: str = "") -> list[dict[str, Any]]:
+    found = endpoints.candidates(sim.leader.cluster, sim.leader.term, {"service": service}, endpoints.position(after))
+    return [build() for _, build, _ in found if build is not None]
+
+
+def listed(sim: SimCluster, service: str = "web") -> list[str]:
+    return [one.task_id for one in EndpointList().updated(rows(sim, service)).endpoints]
+
+
+def running(sim: SimCluster) -> int:
+    return sum(len(agent.running()) for agent in sim.agents)
+
+
+def kill_first(sim: SimCluster, grace_ms: int = -1) -> None:
+    sim.clients.ask(lambda operation_id: KillByOperator(operation_id, TaskId(BOTH[0]), grace_ms=grace_ms))
+    sim.until(lambda: BOTH[0] not in listed(sim))
+
+
+@pytest.mark.parametrize("restart", [False, True])
+def test_a_copy_runs_for_the_delay_after_it_has_left_the_list(restart: bool) -> None:
+    sim = serving(shutdown_delay="20s")
+    kill_first(sim)
+    sim.run(1)
+    for agent in sim.agents if restart else ():
+        agent.crash()
+        agent.start()
+    sim.run(18)
+    assert (listed(sim), running(sim)) == (BOTH[1:], 2)
+    sim.until(lambda: listed(sim) == ["web.0.2", "web.1.1"], 10)
+
+
+def test_a_forced_kill_ends_the_delay() -> None:
+    sim = serving(shutdown_delay="1m")
+    kill_first(sim)
+    kill_first(sim, grace_ms=0)
+    sim.until(lambda: "web.0.2" in listed(sim), 10)
+    sim.run(60)
+
+
+def test_the_invariant_finds_an_agent_that_signals_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ShutdownDelays, "postpone", lambda *_: False)
+    sim = serving()
+    with pytest.raises(InvariantViolation, match="signalled-after-the-delay"):
+        kill_first(sim)
+        sim.run(1)
+
+
+def test_a_new_leader_does_not_shorten_a_watched_list() -> None:
+    sim = serving(masters=3)
+    first_page, cursor = rows(sim), f"{sim.leader.term}.1000"
+    known = EndpointList().updated(first_page)
+    assert sorted(str(one.address("port1")) for one in known.endpoints) == ["10.0.1.0:101", "10.0.1.1:101"]
+    leader = sim.leading_host()
+    assert leader is not None
+    leader.crash()
+    sim.agents[0].crash()
+    sim.until(lambda: sim.leading() is not None and len(listed(sim)) == 1)
+
+    assert known.updated(rows(sim)).endpoints == known.endpoints
+    assert len(EndpointList().updated(first_page + rows(sim, after=cursor)).endpoints) == 1
+    sim.agents[0].start()
+    sim.until(lambda: EndpointList().updated(rows(sim)) == known)
+
+
+def test_another_principal_cannot_join_a_service_by_its_name() -> None:
+    sim = serving()
+    other = sim.add_framework(lambda: Service(service_spec(WEB | {"instances": 3})), name="other", principal="eve")
+    sim.until(lambda: len(listed(sim, other.framework_id)) == 3)
+    assert listed(sim, "WEB") == listed(sim) == BOTH
+
+
+def test_tasks_of_other_frameworks_are_named_as_in_mesos_dns() -> None:
+    sim = serving()
+    sim.add_framework(lambda: Batch(batch_spec({"name": "jobs", "task": [WEB, WEB | {"name": "db", "instances": 1}]})))
+    sim.until(lambda: len(listed(sim, "jobs") + listed(sim, "db.jobs") + listed(sim, "web.jobs")) == 3)
+    assert [len(row["ports"]) for row in rows(sim, "db.jobs")[1:]] == [2]
+    assert rows(sim, "db") == []
+
+
+def test_the_delay_is_bounded() -> None:
+    with pytest.raises(InvalidInput, match=r"shutdown_delay: '1h' is longer than 600 s"):
+        service_spec(WEB | {"shutdown_delay": "1h"})

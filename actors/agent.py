@@ -10,6 +10,7 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 from __future__ import annotations
 
 from mesos_actor.actors.actor import Actor, Context, anybody, handles
+from mesos_actor.actors.agent_parts.checks import Checks
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX, ClientRequests
 from mesos_actor.actors.agent_parts.disk_pressure import DiskPressure
 from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
@@ -51,7 +52,7 @@ from mesos_actor.protocol.messages.containers import (
     ReportCondition,
 )
 from mesos_actor.protocol.messages.records import AgentIdentityRecord
-from mesos_actor.protocol.messages.values import AgentInfo
+from mesos_actor.protocol.messages.values import AGENT_CAPABILITIES, AgentInfo
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason
@@ -64,7 +65,7 @@ END_POLL_US = 500_000
 END_POLLS = 120
 """An agent that must terminate all its tasks before it exits polls every half second, for one minute."""
 
-PARTS = (Registration, StatusUpdates, Executors, Tasks, ClientRequests, DiskPressure, ExecSessions)
+PARTS = (Registration, StatusUpdates, Executors, Tasks, ClientRequests, DiskPressure, ExecSessions, Checks)
 """Classes of the parts that handle messages beside the agent itself."""
 
 
@@ -86,11 +87,12 @@ class Agent(Actor):
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
+        self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self._ending = ""
         self._polls_left = 0
         parts = (self.registration, self.reports, self.executors, self.tasks, self.questions, self.disk, self.sessions)
         self._parts = Composition(
-            (self, *parts, *self.more_parts()),
+            (self, *parts, self.checks, *self.more_parts()),
             {
                 **self.guards,
                 Sender.MASTER: self.registration.asked_master,
@@ -179,6 +181,7 @@ class Agent(Actor):
                 settings.isolation,
                 settings.isolation_warning,
                 settings.http_port,
+                capabilities=AGENT_CAPABILITIES,
             ),
             identity.registration,
             identity.agent_id,

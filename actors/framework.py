@@ -23,6 +23,7 @@ from mesos_actor.protocol.ids import (
     TaskId,
     role_error,
 )
+from mesos_actor.protocol.messages.check_values import Check
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
@@ -320,6 +321,9 @@ def command_task(
     container: ContainerSpec | None = None,
     rlimits: Iterable[RLimit] = (),
     output: OutputLimit = OutputLimit(),  # noqa: B008 - frozen
+    health_check: Check | None = None,
+    readiness_check: Check | None = None,
+    check: Check | None = None,
 ) -> Task:
     """A task that runs a command. A list is the argument vector, and a string runs through `/bin/sh -c`. An empty
     command with a container image runs the image's default program."""
@@ -341,6 +345,9 @@ def command_task(
         labels=dict(labels or {}),
         max_completion_ms=_ms("max_completion_s", max_completion_s),
         limits=limits,
+        health_check=health_check,
+        readiness_check=readiness_check,
+        check=check,
     )
 
 

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
     from mesos_actor.protocol.errors import ConfigError, LocalError, MesosActorError, PeerError, Unavailable
     from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
+    from mesos_actor.protocol.messages.check_values import Check, CheckStatus
     from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
     from mesos_actor.protocol.messages.values import (
         UNLIMITED,
@@ -64,6 +65,8 @@ _HOMES = {
     "command_task": "mesos_actor.actors.framework",
     "executor_task": "mesos_actor.actors.framework",
     "FrameworkActor": "mesos_actor.actors.framework_parts.driver",
+    "Check": "mesos_actor.protocol.messages.check_values",
+    "CheckStatus": "mesos_actor.protocol.messages.check_values",
     "Command": "mesos_actor.protocol.messages.values",
     "ContainerSpec": "mesos_actor.protocol.messages.values",
     "Demand": "mesos_actor.protocol.messages.values",
@@ -101,6 +104,8 @@ __all__ = [
     "UNLIMITED",
     "AgentId",
     "Attributes",
+    "Check",
+    "CheckStatus",
     "ClusterExecutor",
     "Command",
     "ConfigError",

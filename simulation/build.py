@@ -14,6 +14,7 @@ from mesos_actor.simulation import recording
 from mesos_actor.simulation.checks.agent_api import AGENT_API
 from mesos_actor.simulation.checks.base import STANDARD, ClusterInvariant, Watch
 from mesos_actor.simulation.checks.batches import BATCHES
+from mesos_actor.simulation.checks.health import HealthFollowsProbes
 from mesos_actor.simulation.checks.history import HISTORY
 from mesos_actor.simulation.checks.intruder import INTRUSION
 from mesos_actor.simulation.checks.machines import MACHINES
@@ -33,7 +34,7 @@ ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
 INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY),
-    *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, GroupsShareTheirFate),
+    *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, HealthFollowsProbes, GroupsShareTheirFate),
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""
 

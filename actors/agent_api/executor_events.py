@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.agent_parts.workload import Executor
+from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_json, check_status_of
 from mesos_actor.actors.gateway_parts.operator_messages import framework_info, plain
 from mesos_actor.actors.gateway_parts.translation import MILLISECOND_NS, Json, labels_json
 from mesos_actor.protocol.errors import InternalError
@@ -23,6 +24,7 @@ from mesos_actor.protocol.messages.scheduler import ToExecutor
 from mesos_actor.protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Status, Task
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
+CHANGED_CHECKS = {f"REASON_{reason}": purpose for purpose, reason in CHECK_REASONS.items()}
 UUID_BYTES = 16
 MAX_TIMESTAMP_S = 1e11
 REPORTED_AS_FAILED = ("LOST", "DROPPED", "GONE", "GONE_BY_OPERATOR")
@@ -75,7 +77,7 @@ def _task_info(task: Task, executor: Executor, agent_id: Json) -> Json:
         found["data"] = task.data
     if task.labels:
         found["labels"] = labels_json(task.labels)
-    return found
+    return found | {purpose: check_json(check, purpose) for purpose, check in task.checks().items()}
 
 
 def events_of(message: Message, executor: Executor, agent_info: Json) -> list[Json]:
@@ -127,6 +129,8 @@ def status_of(status: Json, executor: Executor) -> Status:
         update_id=UpdateId(status["uuid"].hex()),
         data=status.get("data", b""),
         healthy=status.get("healthy"),
+        check_status=check_status_of(status.get("check_status", {})),
+        changed_check=CHANGED_CHECKS.get(status.get("reason", ""), ""),
         labels=tuple((one["key"], one.get("value", "")) for one in status.get("labels", {}).get("labels", ())),
     )
 

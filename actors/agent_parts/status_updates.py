@@ -10,6 +10,7 @@ from collections import Counter, deque
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.check_results import is_healthy, with_checks
 from mesos_actor.actors.agent_parts.launches import TaskOutcome, run_id
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.update_streams import Stream, UpdateStreams
@@ -17,13 +18,16 @@ from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun, Wo
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.actors.task_history import with_killer
-from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, TaskId
+from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, TaskId, local
 from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
+from mesos_actor.protocol.messages.check_values import CheckState
+from mesos_actor.protocol.messages.checks import StopChecks
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, Update
 from mesos_actor.protocol.messages.values import Status, TaskReport
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
+CHECKS = local("checks")
 UPDATES_TIMER = "updates"
 SAVE_TIMER = "acknowledgements"
 COMPLETION_TIMER = "completion:"
@@ -71,7 +75,22 @@ class StatusUpdates:
         if not self._workload.frameworks[run.framework_id].leaving:
             self._send_outcome(ctx, run, TaskOutcome(state, reason, message))
 
-    def _send_outcome(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
+    def send_check_result(self, ctx: Context, run: TaskRun, purpose: str, message: str) -> None:
+        """Send a reliable RUNNING update, because the check with this purpose has a new result."""
+        self._send_outcome(ctx, run, TaskOutcome(TaskState.RUNNING, Reason.NONE, message), purpose)
+
+    def send_health(self, ctx: Context, run: TaskRun, state: CheckState) -> None:
+        """Tell only the master of a change in health, by resending a pending update with `latest_healthy`."""
+        stream, healthy = run.stream, is_healthy(run.task, state, self._uses_mesos_api(run))
+        if healthy != stream.healthy:
+            stream.healthy = healthy
+            ctx.persist(stream.record_key, self.streams.save(stream))
+            self._send(ctx, self.streams.oldest(stream))
+
+    def _uses_mesos_api(self, run: TaskRun) -> bool:
+        return self._workload.frameworks[run.framework_id].info.capabilities is not None
+
+    def _send_outcome(self, ctx: Context, run: TaskRun, outcome: TaskOutcome, changed_check: str = "") -> None:
         stream = run.stream
         status = Status(
             stream.task_id,
@@ -88,6 +107,11 @@ class StatusUpdates:
             signal=outcome.signal,
             statistics=outcome.statistics,
         )
+        if stream.checks is not None:
+            status = replace(status, changed_check=changed_check)
+            status = with_checks(status, run.task, stream.checks, self._uses_mesos_api(run))
+            if outcome.state is TaskState.KILLING:
+                ctx.send(CHECKS, StopChecks(run.container_id))
         self.record(ctx, stream, status, run=run)
 
     def record(self, ctx: Context, stream: Stream, status: Status, name: str = "", run: TaskRun | None = None) -> None:
@@ -130,6 +154,8 @@ class StatusUpdates:
         else:
             self._workload.containers.pop(run.container_id, None)
             self._workload.counters.executors_terminated += 1
+        if run.stream.checks is not None:
+            ctx.send(CHECKS, StopChecks(run.container_id))
         if run.task.max_completion_ms > 0:
             self._workload.limited.pop(run.stream.run_id, None)
             ctx.cancel_timer(COMPLETION_TIMER + run.stream.run_id)

@@ -26,6 +26,7 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Role, TaskId, id_error
 from mesos_actor.protocol.messages.agents import KillTaken, KillTask, RunTasks, ShutdownExecutor, ShutdownFramework
+from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
@@ -68,6 +69,8 @@ class Tasks:
         self._workload = workload
         #: Called with every exit of a container, possibly more than once.
         self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
+        #: Called when a command task with checks has started, or is found running after a restart.
+        self.check_listeners: list[Callable[[Context, TaskRun], None]] = []
 
     # -- accept -----------------------------------------------------------------------------------------------------
 
@@ -195,8 +198,13 @@ class Tasks:
     def running(self, ctx: Context, run: TaskRun) -> None:
         """Report RUNNING, unless it was already reported or the task is being killed."""
         if run.stream.state is TaskState.STAGING and run.kill_grace_ms is None:
+            if run.task.has_checks:
+                run.stream.checks = CheckState()
             self._reports.send_state(ctx, run, TaskState.RUNNING)
             self.limit(ctx, run)
+        if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
+            for listener in self.check_listeners:
+                listener(ctx, run)
 
     def limit(self, ctx: Context, run: TaskRun) -> None:
         """Start the task's `max_completion_ms` timer, or resume it after a restart."""

@@ -32,6 +32,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.task_history import Change, note
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
+from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.records import StreamRecord
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Status, TaskReport
@@ -66,9 +67,11 @@ class Stream:
     """The updates of one launch of one task. `state` is its newest state; changed by UpdateStreams only."""
 
     __slots__ = (
+        "checks",
         "due_us",
         "ended",
         "framework_id",
+        "healthy",
         "heap_us",
         "history",
         "in_flight",
@@ -107,6 +110,9 @@ class Stream:
         self.history: list[Change] = []
         #: the task's final report, set when it ends
         self.ended: TaskReport | None = None
+        self.healthy: bool | None = None
+        #: set when a command task with checks has started
+        self.checks: CheckState | None = None
 
     @property
     def terminal(self) -> bool:
@@ -155,6 +161,7 @@ class UpdateStreams:
         stream.saved = True
         stream.history = list(record.history if record.ended is None else record.ended.history)
         stream.ended = record.ended
+        stream.healthy, stream.checks = record.healthy, record.checks
         return stream
 
     def verdict(self, stream: Stream, state: TaskState, name: str) -> UpdateVerdict:
@@ -175,6 +182,8 @@ class UpdateStreams:
         """
         stream.next_number += 1
         stream.state = status.state
+        if status.healthy is not None:
+            stream.healthy = status.healthy
         if status.state is TaskState.RUNNING and not stream.running_since_us:
             stream.running_since_us = now_us
         note(stream.history, now_us, status.state, status.reason, status.message)
@@ -212,6 +221,8 @@ class UpdateStreams:
             tuple(stream.received) if stream.received is not None else (),
             tuple(stream.history) if stream.ended is None else (),
             stream.ended,
+            stream.healthy,
+            stream.checks,
         )
 
     def acknowledge(self, stream: Stream, update_id: UpdateId, now_us: int) -> list[Update] | None:
@@ -279,6 +290,10 @@ class UpdateStreams:
             updates += self._fill(stream)
         return updates
 
+    def oldest(self, stream: Stream) -> list[Update]:
+        """Return the oldest pending update for an early resend; nothing while the master is disconnected."""
+        return [self._update(stream, 0)] if self.connected and stream.pending else []
+
     def _fill(self, stream: Stream) -> list[Update]:
         first = stream.in_flight
         stream.in_flight = min(len(stream.pending), WINDOW)
@@ -288,7 +303,7 @@ class UpdateStreams:
         status = stream.pending[position]
         if position:
             status = replace(status, after_update_id=stream.pending[position - 1].update_id)
-        return Update(stream.framework_id, status, stream.state.value)
+        return Update(stream.framework_id, status, stream.state.value, latest_healthy=stream.healthy)
 
     def _arm_anew(self, stream: Stream, now_us: int) -> None:
         stream.retries_us.reset()

@@ -97,6 +97,7 @@ class TaskRun:
             self.container_id,
             update_id=stream.pending[-1].update_id if stream.pending else UpdateId(""),
             history=tuple(stream.history) if whole else brief(stream.history),
+            healthy=stream.healthy,
             **asdict(TaskSummary.of(self.task)),
         )
 

@@ -381,7 +381,7 @@ class HttpFramework(Actor):
             return
         self.tasks.update(status)
         waiting = self.updates.setdefault(status.task_id, deque())
-        if status.state is TaskState.RUNNING and not (waiting or status.executor_id):
+        if status.state is TaskState.RUNNING and not (waiting or status.executor_id or status.changed_check):
             waiting.append(replace(status, state=TaskState.STARTING, message="", update_id=status.update_id + STARTING))
         waiting.append(status)
         if uuid_of(waiting[0].update_id) not in self.told:

@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_of, check_status_json
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId, id_error
 from mesos_actor.protocol.messages.values import (
@@ -183,8 +184,6 @@ def task_of(info: Json) -> Task:
     """Convert a mesos.v1.TaskInfo. Raises InvalidInput if the task is invalid or needs an unsupported feature."""
     if ("command" in info) == ("executor" in info):
         raise InvalidInput("Task should have at least one (but not both) of CommandInfo or ExecutorInfo present")
-    if "health_check" in info or "check" in info:
-        raise InvalidInput("Task uses a health check or a check, which this cluster does not make yet")
     resources = resources_of(info.get("resources", ()))
     if not resources and "command" in info:
         raise InvalidInput("Task uses no resources")
@@ -204,6 +203,8 @@ def task_of(info: Json) -> Task:
         max_completion_ms=duration_ms(info["max_completion_time"]) if "max_completion_time" in info else 0,
         labels=labels_of(info),
         limits=limits_of(info.get("limits", {})),
+        health_check=check_of(info, "health_check"),
+        check=check_of(info, "check"),
     )
 
 
@@ -335,8 +336,10 @@ def status_json(status: Status, has: Capabilities) -> Json:
     found["timestamp"] = status.timestamp_us / 1_000_000
     if status.healthy is not None:
         found["healthy"] = status.healthy
+    if status.check_status is not None:
+        found["check_status"] = check_status_json(status.check_status)
     found["source"] = f"SOURCE_{status.source}"
-    reason = REASONS.get(status.reason, status.reason)
+    reason = CHECK_REASONS.get(status.changed_check) or REASONS.get(status.reason, status.reason)
     if reason:
         found["reason"] = f"REASON_{reason}"
     if status.update_id:

@@ -29,6 +29,7 @@ from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from mesos_actor.protocol.validation import rules as validation
+from mesos_actor.protocol.validation.checks import unsupported_error
 from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
 
 TASKS_PER_TURN = 250
@@ -187,6 +188,7 @@ class Launches:
         for task in tasks:
             valid = started[-1] if started else None
             problem = group_problem or validation.task_error(task, framework.tasks, framework.unreachable, valid)
+            problem = problem or unsupported_error(task, agent.info)
             if problem is None and task.group != tasks[0].group:
                 problem = MIXED
             if problem is None and len(framework.tasks) >= self.settings.max_tasks_per_framework:

@@ -27,6 +27,7 @@ from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
 from mesos_actor.protocol.messages.values import Condition, TaskSummary
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
+from mesos_actor.protocol.task_state import TaskState
 
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""
@@ -356,6 +357,7 @@ def task_row(view: View, task: TaskEntry) -> Row:
         "name": task.summary.name,
         "role": task.role,
         "state": task.state.value,
+        "healthy": task.healthy if task.state is TaskState.RUNNING else None,
         "reason": reason,
         "message": message,
         "resources": amounts(task.resources),

@@ -41,6 +41,7 @@ def status_of(
         agent_id=task.agent_id,
         executor_id=task.executor_id,
         container_id=task.container_id,
+        healthy=task.healthy if state is TaskState.RUNNING else None,
         timestamp_us=now_us,
         unreachable_since_us=unreachable_since_us,
     )

@@ -128,6 +128,8 @@ def _take_task(
         cluster.enter_task(framework, agent, task)
         returned.append(task)
     task.container_id = report.container_id or task.container_id
+    if report.healthy is not None:
+        task.healthy = report.healthy
     cluster.changes.note(task)
 
 

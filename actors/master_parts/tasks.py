@@ -53,6 +53,8 @@ class Tasks:
             status = task.with_killer(status)
             latest = _REPORTED.get(message.latest_state, status.state)
             freed, is_next = self.cluster.observe(task, status, latest, ctx.now_us)
+            if message.latest_healthy is not None:
+                task.healthy = message.latest_healthy
             if freed:
                 self.offers.want_allocation(ctx)
             if not is_next:

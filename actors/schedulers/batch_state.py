@@ -198,7 +198,7 @@ class BatchState(BatchOrder):
         command, _ = group.spec.port_command(group.command, resources)
         command.env[INDEX] = str(instance[1])
         command = group.spec.with_item(command, instance[1])
-        return Task(
+        task = Task(
             task_id=task_id,
             name=f"{self.spec.name}/{group.spec.name}{group.spec.which(instance[1])}",
             resources=resources,
@@ -207,6 +207,7 @@ class BatchState(BatchOrder):
             max_completion_ms=group.limit_ms,
             limits=group.limits,
         )
+        return group.spec.with_checks(task)
 
     @staticmethod
     def _task_id(instance: tuple[str, int], attempt: int) -> TaskId:
@@ -230,7 +231,7 @@ class BatchState(BatchOrder):
             self._ended(status.task_id, instance, Kept("skipped", record.attempt, record.failures))
         elif is_lost(status):
             self._lost(status, instance, record)
-        elif status.state is TaskState.KILLED and not self._killed_fails:
+        elif status.state is TaskState.KILLED and not (self._killed_fails or status.is_killed_as_unhealthy):
             self._ended(status.task_id, instance, record)
             self._again(instance)
         elif status.state in (TaskState.FAILED, TaskState.KILLED, TaskState.ERROR):

@@ -147,6 +147,7 @@ class Service(Framework):
             "version": self.state.version,
             "instances": self.state.spec.instances,
             "running": self.state.running,
+            "ready": self.state.ready,
             "update": self.state.progress(now_us),
             "removing": self.state.removing,
             "spec": msgspec.to_builtins(self.state.spec),
@@ -161,6 +162,7 @@ class Service(Framework):
                     "failures": self.state.failures(copy, now_us),
                     "ports": list(copy.ports),
                     "given_up": copy.given_up,
+                    "unready": self.state.unready.get(copy.task_id, ""),
                 }
                 for copy in sorted(self.state.copies.values(), key=lambda c: c.index)
                 if copy.task_id or copy.index < self.state.spec.instances

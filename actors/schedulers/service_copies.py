@@ -28,6 +28,11 @@ HARMLESS_US = 24 * 3_600 * 1_000_000
 """A copy that has run this long on an agent is not blamed for the loss of that agent."""
 
 
+def is_own_fault(status: Status) -> bool:
+    """Whether the task has ended by itself, or was killed by its health check."""
+    return status.state in OWN_FAULT or status.is_killed_as_unhealthy
+
+
 def is_over(status: Status) -> bool:
     """Whether the task no longer occupies its slot."""
     return is_terminal(status.state) or status.state in GONE_FOR_US
@@ -130,6 +135,8 @@ class ServiceCopies:
         #: Task whose agent was lost -> its slot. If the agent returns with the task, the task did not crash it.
         self.away: dict[TaskId, Copy] = {}
         self.changed: dict[str, bytes] = {}
+        #: Running task that is not ready -> why. Reconciliation restores the keys after a restart.
+        self.unready: dict[TaskId, str] = {}
         for key, data in kept.items():
             if key.startswith("copy/"):
                 self._restore(msgspec.msgpack.decode(data, type=Copy))
@@ -249,7 +256,7 @@ class ServiceCopies:
 
     def _ended(self, copy: Copy, status: Status, now_us: int) -> None:
         asked = copy.ending
-        own_fault = status.state in OWN_FAULT and not asked
+        own_fault = is_own_fault(status) and not asked
         copy.failures = self.failures(copy, now_us) if own_fault else 0
         copy.not_before_us = 0
         if own_fault:

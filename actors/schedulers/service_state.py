@@ -15,7 +15,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES
-from mesos_actor.actors.schedulers.service_copies import OWN_FAULT, Copy, ServiceCopies, Successor, Trial, is_over
+from mesos_actor.actors.schedulers.service_copies import (
+    Copy,
+    ServiceCopies,
+    Successor,
+    Trial,
+    is_over,
+    is_own_fault,
+)
 from mesos_actor.actors.schedulers.service_version import Version
 from mesos_actor.actors.schedulers.spec_checks import MAX_INSTANCES
 from mesos_actor.actors.schedulers.specs import STOP_FIRST, ServiceSpec
@@ -23,7 +30,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.task_state import Source, TaskState
 
 Kills = list[tuple[TaskId, AgentId]]
 
@@ -170,7 +177,9 @@ class ServiceState(ServiceCopies):
         elif successor.since_us and not successor.running_since_us:
             if now_us - successor.since_us >= self.start_within_us:
                 task = successor.task_id or f"a copy {copy.index} of version {self.version}"
-                self._stop(f"{task} did not run within {self.spec.update.start_within} (update.start_within)")
+                limit = f"within {self.spec.update.start_within} (update.start_within)"
+                why = self.unready.get(successor.task_id)
+                self._stop(f"{task} was not ready {limit}: {why}" if why else f"{task} did not run {limit}")
             elif successor.is_alone:
                 self._end(copy, kills)
 
@@ -256,7 +265,12 @@ class ServiceState(ServiceCopies):
 
     @property
     def running(self) -> int:
-        """How many copies run now."""
+        """How many copies run now, ready or not."""
+        return sum(_runs(copy) or (copy.task_id in self.unready and not copy.ending) for copy in self.copies.values())
+
+    @property
+    def ready(self) -> int:
+        """How many copies run and pass their checks."""
         return sum(1 for copy in self.copies.values() if _runs(copy))
 
     def progress(self, now_us: int) -> dict[str, Any]:
@@ -321,6 +335,9 @@ class ServiceState(ServiceCopies):
 
     def note(self, status: Status, now_us: int) -> bool:
         """Process an update. Returns False if the task has no slot and should not run."""
+        why = self.unready.pop(status.task_id, "Its checks do not pass")
+        if status.state is TaskState.RUNNING and status.healthy is False:
+            self.unready[status.task_id] = why if status.source is Source.MASTER else status.message or why
         if status.task_id in self.leaving:
             if is_over(status):
                 del self.leaving[status.task_id]
@@ -341,6 +358,7 @@ class ServiceState(ServiceCopies):
                     self._fill_with(copy, successor)
         elif status.state is TaskState.RUNNING and bool(holder.running_since_us) == (status.healthy is False):
             # The agent reports an unhealthy task through `healthy`; the running time restarts when it recovers.
+            copy.failures = self.failures(copy, now_us)
             holder.running_since_us = 0 if status.healthy is False else now_us
             self._keep(copy)
         return True
@@ -370,7 +388,7 @@ class ServiceState(ServiceCopies):
         since_us = successor.since_us if successor.is_alone else 0
         copy.successor = Successor(since_us=since_us, is_alone=successor.is_alone)
         self._keep(copy)
-        if status.state not in OWN_FAULT and status.state is not TaskState.UNREACHABLE:
+        if not is_own_fault(status) and status.state is not TaskState.UNREACHABLE:
             return
         self.trial.not_before_us = now_us + self.backoff(self.trial.failures)
         self.trial.failures += 1

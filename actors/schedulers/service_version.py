@@ -34,6 +34,7 @@ class Version:
         self.resources = spec.resources(where)
         self.constraints = spec.parsed_constraints(where)
         self.limits = spec.task_limits(where)
+        self.checks = spec.checks(where)
         self.grace_ms = duration_ms(spec.kill_grace, where)
 
     def runs_the_same_as(self, other: Version) -> bool:
@@ -44,7 +45,7 @@ class Version:
     def _of_the_task(self) -> tuple[Any, ...]:
         publish = self.spec.container.publish if self.spec.container is not None else ()
         plain = (self.command, self.resources, self.constraints, self.limits, self.grace_ms)
-        return (*plain, self.spec.ports, publish)
+        return (*plain, self.spec.ports, publish, self.checks)
 
     def with_service_of(self, spec: ServiceSpec) -> ServiceSpec:
         """This version's spec, with the service-level settings of `spec`."""
@@ -72,7 +73,12 @@ class Version:
         """The maximum encoded size of a task with any of these bundles."""
         nothing = Resources(())
         plain = Task(TaskId(""), nothing, self.command, name=self.spec.name, limits=self.limits)
-        size = task_bytes(plain) + NUMBERS_BYTES + len(self.spec.name) + self.spec.ports * PORT_BYTES
+        size = (
+            task_bytes(msgspec.structs.replace(plain, **self.checks))
+            + NUMBERS_BYTES
+            + len(self.spec.name)
+            + self.spec.ports * PORT_BYTES
+        )
         return size + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
 
     def task(self, task_id: TaskId, index: int, resources: Resources) -> tuple[Task, tuple[int, ...]]:
@@ -87,4 +93,4 @@ class Version:
             kill_grace_ms=self.grace_ms,
             limits=self.limits,
         )
-        return task, ports
+        return self.spec.with_checks(task), ports

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, TypeVar
 
 import msgspec
 
+from mesos_actor.actors.schedulers.check_table import CheckTable, HealthCheckTable
 from mesos_actor.actors.schedulers.container_table import ContainerTable
 from mesos_actor.actors.schedulers.dependencies import SAME_INDEX, Dependency, parse_dependency
 from mesos_actor.actors.schedulers.indexes import parse_indexes
@@ -219,9 +220,9 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
     no spare resources, or if two copies cannot run side by side."""
     healthy_after: Amount = "2s"
-    """A copy is healthy once it has run for this long."""
+    """A copy is healthy once it has been ready (running, with passing checks) for this long."""
     start_within: Amount = "5m"
-    """The update stops if a replacement is not running this long after its launch; with `stop-first`, this long after
+    """The update stops if a replacement is not ready this long after its launch; with `stop-first`, this long after
     the kill request for the old copy."""
     max_failures: int = 3
     """The update stops when this many consecutive replacements have ended before they were healthy."""
@@ -302,7 +303,12 @@ def service_spec(data: Any) -> ServiceSpec:
 
 
 T = TypeVar("T")
-_TABLES = {"container": ContainerTable, "update": UpdateSpec}
+_TABLES = {
+    "container": ContainerTable,
+    "update": UpdateSpec,
+    "health_check": HealthCheckTable,
+    "readiness_check": CheckTable,
+}
 
 
 def _convert(data: Any, kind: type[T]) -> T:

@@ -2,54 +2,32 @@
 
 from __future__ import annotations
 
-import re
+from typing import Any
 
 import msgspec
 
 from mesos_actor.actors.schedulers.carried_file import CarriedFile
+from mesos_actor.actors.schedulers.check_table import CheckTable, HealthCheckTable
 from mesos_actor.actors.schedulers.constraints import KEEPS_LIMITS, Constraint, parse_constraint
 from mesos_actor.actors.schedulers.container_table import ContainerTable
+from mesos_actor.actors.schedulers.durations import Amount as Amount
+from mesos_actor.actors.schedulers.durations import duration_ms as duration_ms
 from mesos_actor.actors.schedulers.placement import port_numbers
 from mesos_actor.actors.schedulers.spec_checks import (
     check_text,
 )
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.values import NO_LIMITS, Command, TaskLimits, Uri
+from mesos_actor.protocol.messages.check_values import HEALTH, READINESS
+from mesos_actor.protocol.messages.values import NO_LIMITS, Command, Task, TaskLimits, Uri
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import SIZED_NAMES, milli_of, shown
 from mesos_actor.protocol.validation.limit_text import parse_limits, parse_rlimits
 from mesos_actor.protocol.validation.limits import limits_error
 from mesos_actor.protocol.validation.output_limit import parse_output
-from mesos_actor.protocol.validation.rules import MAX_DURATION_MS, command_error, uri_error
+from mesos_actor.protocol.validation.rules import command_error, uri_error
 
 MAX_AGENT_LOSSES = 3
 """The default of `max_agent_losses`: a task that crashes its host must not crash every host in turn."""
-
-_MAX_YEARS = MAX_DURATION_MS // (365 * 24 * 3_600 * 1_000)
-_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
-
-Amount = int | float | str
-"""An amount in user syntax: `2`, `0.5`, `"512MiB"`. Floats are parsed from their shortest representation."""
-
-
-def duration_ms(value: Amount, field: str) -> int:
-    """Milliseconds in `value`: a number of seconds, or a text with a unit such as `10m` or `500ms`."""
-    match = re.fullmatch(r"(\d+(?:\.\d{1,3})?)\s*([a-z]*)", str(value).strip())
-    unit = _UNITS_MS.get(match[2] or "s") if match else None
-    if match is None or unit is None:
-        raise InvalidInput(
-            f"{field}: cannot read {shown(value)} as a duration; write a number and one of ms, s, m, h, d"
-        )
-    whole, _, fraction = match[1].partition(".")
-    # Check the length first: Python refuses to convert very long digit strings.
-    if len(whole) > len(str(MAX_DURATION_MS)):
-        milliseconds = MAX_DURATION_MS + 1
-    else:
-        milliseconds = int(whole) * unit + int(fraction.ljust(3, "0") or 0) * unit // 1_000
-    if milliseconds > MAX_DURATION_MS:
-        raise InvalidInput(f"{field}: {shown(value)} is longer than {_MAX_YEARS} years; write a shorter time")
-    return milliseconds
-
 
 SPREAD, PACK = "spread", "pack"
 
@@ -96,6 +74,10 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     max_agent_losses: int = MAX_AGENT_LOSSES
     """An instance is not relaunched after this many consecutive agents were lost while running it, because it may have
     crashed them. An agent that returns with the task does not count. 0: always relaunch."""
+    health_check: HealthCheckTable | None = None
+    """A task that fails this check repeatedly is killed, which counts as its failure: `{http = "/health"}`."""
+    readiness_check: CheckTable | None = None
+    """A task is ready only while this check passes. A failure does not kill the task."""
 
     def resources(self, where: str) -> Resources:
         """The resources of one task, without its ports."""
@@ -119,6 +101,20 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         env = {**command.env, **{f"PORT{number}": str(port) for number, port in enumerate(held)}}
         command = msgspec.structs.replace(command, env=env)
         return command if self.container is None else self.container.at(command, held), held
+
+    def checks(self, where: str, command: Command | None = None) -> dict[str, Any]:
+        """Return the checks by purpose, for a task's `command` or else for sample ports. Raises InvalidInput."""
+        tables = {purpose: table for purpose in (HEALTH, READINESS) if (table := getattr(self, purpose)) is not None}
+        if tables and command is None:
+            samples = {f"PORT{number}": str(0xFFFF - number) for number in range(self.ports)}
+            command = msgspec.structs.replace(self.to_command(), env=self.env | samples)
+        return {purpose: table.to_check(command, f"{where}.{purpose}") for purpose, table in tables.items()}
+
+    def with_checks(self, task: Task) -> Task:
+        """Return `task` with the checks of this spec."""
+        if self.health_check is None and self.readiness_check is None:
+            return task
+        return msgspec.structs.replace(task, **self.checks("task", task.command))
 
     def task_limits(self, where: str) -> TaskLimits:
         """The limits of one task. Raises InvalidInput."""
@@ -180,6 +176,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.placement not in (SPREAD, PACK):
             raise InvalidInput(f"{where}.placement: {shown(self.placement)} is not one of {SPREAD}, {PACK}")
         self._check_texts(where)
+        self.checks(where)
         self.parsed_constraints(where)
         duration_ms(self.kill_grace, f"{where}.kill_grace")
 

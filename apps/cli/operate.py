@@ -31,6 +31,7 @@ SERVICES = (
     Column("FRAMEWORK", "framework_id"),
     Column("STATE", "state"),
     Column("RUNNING", lambda row: f"{row.get('running', '?')}/{row.get('instances', '?')}", right=True),
+    Column("READY", lambda row: row.get("ready", "?"), right=True),
     Column("FAILURES", lambda row: sum(copy["failures"] for copy in row["copies"]), right=True),
     Column("VERSION", "version", right=True),
     Column("UPDATE", lambda row: _update(row)),
@@ -152,6 +153,8 @@ def held_up(row: Row) -> str:
     if missing := update.get("missing"):
         why = f"mesos-actor why {row['framework_id']}"
         return f"{row['name']}: {missing} of {row['instances']} copies wait for an agent that can take them; see: {why}"
+    if unready := next((copy for copy in row["copies"] if copy.get("unready")), None):
+        return f"{row['name']}: {unready['task_id']} is not ready: {unready['unready']}"
     waiting = [copy for copy in row["copies"] if copy["failures"] and not copy["task_id"]]
     return _failing(row["name"], max(waiting, key=lambda copy: copy["failures"])) if waiting else ""
 
@@ -227,6 +230,8 @@ def _change(masters: str, key_dir: str, insecure: bool, timeout: float, name: st
 def _wait_until_updated(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> None:
     """Return when every copy runs the wanted version and is healthy. Ends with status 1 when the update has stopped, or
     a new service does not come up."""
+    from mesos_actor.actors.schedulers.durations import duration_ms
+
     told, last, since_s = "", "", time.monotonic()
     while True:
         framework = _the_service(masters, key_dir, insecure, timeout, name)
@@ -245,6 +250,10 @@ def _wait_until_updated(masters: str, key_dir: str, insecure: bool, timeout: flo
                 fail(_failing(name, copy))
         if problem != last:
             last, since_s = problem, time.monotonic()
+        limit = row["spec"]["update"]["start_within"]
+        is_unready = not update["behind"] and any(copy.get("unready") for copy in row["copies"])
+        if is_unready and time.monotonic() - since_s > duration_ms(limit, "start_within") / 1_000:
+            fail(f"{problem}; gave up after {limit} (update.start_within)")
         if problem and problem != told and time.monotonic() - since_s > PATIENCE_S:
             note(problem)
             told = problem

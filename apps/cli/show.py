@@ -80,6 +80,7 @@ TASKS = (
     Column("TASK", "task_id"),
     Column("NAME", "name"),
     Column("STATE", "state"),
+    Column("HEALTHY", lambda row: {True: "yes", False: "no", None: ""}[row.get("healthy")]),
     Column("HOST", "hostname"),
     Column("FRAMEWORK", "framework_id"),
     Column("RESOURCES", amounts("resources")),

@@ -11,6 +11,7 @@ from mesos_actor._version import __version__
 from mesos_actor.actors.agent import Agent
 from mesos_actor.apps.daemon.executor_keys import KeptKeys
 from mesos_actor.apps.daemon.start_config import StartConfig
+from mesos_actor.isolation.checks.probers import checks_port
 from mesos_actor.isolation.composing import ComposingContainerizer
 from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
 from mesos_actor.isolation.containerizers import find
@@ -62,9 +63,12 @@ class AgentAssembly:
         runtime.add_port("containerizer", KeptKeys(containers, self._executor_environment, self._revoke_executor))
         runtime.add_port("sandbox", FileSandbox(work_dir, containers.is_live))
         runtime.add_port("exec", sessions)
+        checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
+        runtime.add_port("checks", checks)
 
         def agent() -> Agent:
             sessions.close()  # a restarted actor knows none of them
+            checks.close()
             masters = (
                 (address(self._transport().node, "master"),) if self._has_master else master_addresses(config.masters)
             )

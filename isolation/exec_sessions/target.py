@@ -67,6 +67,17 @@ class Targets:
         finally:
             os.close(pidfd)
 
+    def open_network(self, launch: LaunchContainer, pid: int) -> int:
+        """Return a descriptor of the container's own network namespace. Raises MesosActorError or OSError."""
+        if ExecContexts(self._work_dir).read(launch.container_id).confine:
+            with self.open(launch, pid) as target:
+                pid = target.pid
+        descriptor = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY)
+        if os.path.samestat(os.fstat(descriptor), Path("/proc/self/ns/net").stat()):
+            os.close(descriptor)
+            raise CommandError(f"process {pid} is in the agent's network namespace, not in the container's")
+        return descriptor
+
     def _verified_cgroup(self, launch: LaunchContainer, pid: int) -> str:
         cgroup = cgroup_of(pid)
         if is_cgroup_of(cgroup, launch.container_id):

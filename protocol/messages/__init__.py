@@ -12,6 +12,7 @@ from types import ModuleType
 from mesos_actor.protocol.messages import (
     agent_api,
     agents,
+    checks,
     clients,
     containers,
     exec_sessions,
@@ -43,6 +44,7 @@ _MODULES: tuple[ModuleType, ...] = (
     http,
     gateway,
     agent_api,
+    checks,
     exec_sessions,
 )
 

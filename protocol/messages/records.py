@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
 from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.values import (
     ExecutorInfo,
     FrameworkInfo,
@@ -97,3 +98,5 @@ class StreamRecord(Record, frozen=True):
     """As in TaskReport; empty where `ended` has it."""
     ended: TaskReport | None = None
     """The whole task, once it has ended."""
+    healthy: bool | None = None
+    checks: CheckState | None = None

@@ -198,6 +198,8 @@ class Update(Message, frozen=True):
     """Agent to master only: the task's newest state, so that resources are released even if `status` is older."""
     agent_address: Id[Address] = Address("")
     """Master to framework only: the current address of the task's agent, which can change when the agent restarts."""
+    latest_healthy: bool | None = None
+    """From an agent: the task's current health, which may be newer than `status`."""
 
 
 class FromExecutor(Message, frozen=True):

@@ -22,6 +22,7 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.base import Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Tasks, Text, Variables
+from mesos_actor.protocol.messages.check_values import PURPOSES, Check, CheckStatus
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -226,6 +227,20 @@ class Task(Value, frozen=True):
     group_executor: Id[ExecutorId] = ExecutorId("")
     """The id of Mesos' default executor, which several groups may share. It has no process. The framework gets
     ExecutorLost when it has acknowledged the end of the last task with this id on an agent."""
+    health_check: Check | None = None
+    """Sets `Status.healthy`, and kills the task after repeated failures. A custom executor runs its tasks' checks."""
+    readiness_check: Check | None = None
+    """Sets `Status.healthy`, and never kills. (Mesos: none)"""
+    check: Check | None = None
+    """A general check, which only sets `Status.check_status`."""
+
+    @property
+    def has_checks(self) -> bool:
+        return self.health_check is not None or self.readiness_check is not None or self.check is not None
+
+    def checks(self) -> dict[str, Check]:
+        """Return the task's checks by their purpose."""
+        return {purpose: check for purpose in PURPOSES if (check := getattr(self, purpose)) is not None}
 
     @property
     def executor_id(self) -> ExecutorId:
@@ -297,6 +312,8 @@ class Status(Value, frozen=True):
     """Set on reliable updates only: these are repeated until acknowledged."""
     data: bytes = b""
     healthy: bool | None = None
+    """With RUNNING: whether the health check and the readiness check pass; False until both have passed; None without
+    them. A RUNNING task is *ready* unless this is False. With KILLED: False if the health check killed the task."""
     exit_status: int | None = None
     """The exit code of a command (0..255), when it ended by itself."""
     signal: int | None = None
@@ -312,6 +329,13 @@ class Status(Value, frozen=True):
     know. (A field, not a Reason: older readers refuse a Reason that they do not know.)"""
     labels: Many[tuple[str, str]] = ()
     """Keys and values that an executor of Mesos' HTTP API attaches for its scheduler."""
+    check_status: CheckStatus | None = None
+    changed_check: Id[str] = ""
+    """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
+
+    @property
+    def is_killed_as_unhealthy(self) -> bool:
+        return self.state is TaskState.KILLED and self.healthy is False
 
 
 class FrameworkInfo(Value, frozen=True):
@@ -368,6 +392,10 @@ class Condition(Value, frozen=True):
     """True: the agent's resources are not offered while the condition lasts."""
 
 
+CHECKS_CAPABILITY = "checks"
+AGENT_CAPABILITIES = (CHECKS_CAPABILITY,)
+
+
 class AgentInfo(Value, frozen=True):
     """Describes an agent. (Mesos: SlaveInfo)"""
 
@@ -383,6 +411,8 @@ class AgentInfo(Value, frozen=True):
     """A warning for operators about how the agent is running; shown by `status` and `agents`."""
     http_port: int = 0
     """The HTTP port on the host of `address`; 0: none."""
+    capabilities: Few[Id[str]] = ()
+    """The features of tasks that the agent supports, and that older agents would ignore."""
 
 
 class TaskReport(Value, frozen=True):
@@ -402,6 +432,8 @@ class TaskReport(Value, frozen=True):
     """The id of the newest update of its stream, empty when none is waiting."""
     history: tuple[tuple[int, str, str, str], ...] = ()
     """`(time_us, state, reason, message)` since launch, oldest first, on the agent's clock (actors/task_history.py)."""
+    healthy: bool | None = None
+    """The newest `Status.healthy` that was not None."""
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):

@@ -40,6 +40,7 @@ from mesos_actor.protocol.messages.values import (
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.validation.checks import checks_error
 from mesos_actor.protocol.validation.container import container_error
 from mesos_actor.protocol.validation.limits import executor_task_error, limits_error
 from mesos_actor.protocol.validation.network import published_error
@@ -98,6 +99,8 @@ def task_error(
             f"Task's 'labels' ({shown(next(iter(task.labels)))} ...) have {size} bytes together; at most"
             f" {MAX_LABELS_BYTES} are accepted: put long texts into 'data' or files"
         )
+    if task.has_checks and (problem := checks_error(task)):
+        return problem
     if valid is None or task.resources != valid.resources or task.limits != valid.limits:
         if problem := _resources_error(task):
             return problem

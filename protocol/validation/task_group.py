@@ -7,6 +7,7 @@ from collections.abc import Container, Sequence
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.values import AgentInfo, Task
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.checks import unsupported_error
 from mesos_actor.protocol.validation.rules import fits, task_error
 
 MAX_GROUP_TASKS = 100
@@ -31,6 +32,7 @@ def group_error(
             return f"Task has duplicate ID: {task.task_id}"
         seen.add(task.task_id)
         problem = "A task of a group needs a command" if task.command is None else task_error(task, live, unreachable)
+        problem = problem or unsupported_error(task, agent)
         if problem is None:
             offered, problem = fits(task, {}, offered)
         if problem is not None:

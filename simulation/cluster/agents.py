@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.agent import Agent
 from mesos_actor.actors.http_agent import HttpAgent
 from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.isolation.checks.port import ChecksPort
 from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.ids import AgentId, ContainerId
@@ -24,6 +25,7 @@ from mesos_actor.simulation.world.faults import ISOLATION
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.http import FakeFiles, FakeHostLoad, FakeHttp
 from mesos_actor.simulation.world.launcher import StoppableContainerizer
+from mesos_actor.simulation.world.probes import FakeProber, Probes, passes_by_default
 from mesos_actor.simulation.world.sandboxes import FakeSandbox
 from mesos_actor.simulation.world.world import World
 
@@ -60,6 +62,9 @@ class SimAgent:
         self.host.add_port("disk", self._disk)
         self.host.when_disk_changed = self.survivors.when_written = self._disk_changed
         self.host.add_port("exec", lambda: FakeExec(self._signal))
+        self.probes: Probes = passes_by_default
+        """Decides the results of checks. A test may replace it at any time."""
+        self.host.add_port("checks", lambda: ChecksPort(lambda order: FakeProber(order, lambda one: self.probes(one))))
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}
         """Principal -> (framework, executor), for every executor that was started on the machine."""

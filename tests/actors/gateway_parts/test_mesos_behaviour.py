@@ -5,7 +5,7 @@ with the answer and the reason. captures/scheduler.jsonl has one recorded call f
 replaced. More malformed requests are in test_scheduler_api.py and tests/protocol/mesos; the operator API and the v0
 endpoints are in test_captures.py.
 
-A missing feature has one row for all its cases: reservations and volumes, checks, health checks. ACLs, `--roles`,
+A missing feature has one row for all its cases: reservations and volumes. ACLs, `--roles`,
 `--root_submissions`, maintenance, draining and quota cannot be set up here, and no master redirects (docs/http.md).
 """
 
@@ -272,12 +272,13 @@ TABLE: dict[str, tuple[Callable[[], object], object]] = {
         "TASK_KILLED|-|Command terminated with signal Terminated"),
     "killing state": (lambda: states(new("TASK_KILLING_STATE").launch().call("KILL", task_id=T)), "KILLING KILLED"),
     "kill of an unknown task, fields": (lambda: fields(new().call("KILL", task_id=T)), "SOURCE_MASTER message reason"),
-    "check": (lambda: states(new().launch(check={"type": "TCP", "tcp": {"port": 1}})), "STARTING RUNNING RUNNING"),
+    "check": (lambda: states(new().launch(check={"type": "TCP", "tcp": {"port": 1}, "delay_seconds": 0})),
+        "STARTING RUNNING RUNNING"),
     "kill on a wrong agent": (lambda: states(new().launch().call("KILL", task_id=T, agent_id=X)), ""),
     "kill of an unknown task": (lambda: update(new().call("KILL", task_id=T)), f"TASK_LOST{RECONCILED}Task is unknown"),
     "time limit": (lambda: update(new().launch(max_completion_time={"nanoseconds": 10**9}).wait(2)),
         "TASK_FAILED|REASON_MAX_COMPLETION_TIME_REACHED|Command terminated with signal Terminated"),
-    "health check": (lambda: states(new().launch(health_check={"command": {"value": "true"}})),
+    "health check": (lambda: states(new().launch(health_check={"command": {"value": "true"}, "delay_seconds": 0})),
         "STARTING RUNNING RUNNING"),
     "missing program": (lambda: update(new().launch(command={"shell": False, "value": "no-such-program"})),
         "TASK_FAILED|-|Command exited with status 1"),
@@ -359,8 +360,6 @@ DIFFERENCES: dict[str, tuple[object, str]] = {
     "master restarts": ("RESCIND OFFERS", "The gateway resubscribes and reconciles for its client"),
     "unanswered offer": (True, "Offers time out by default, as with Mesos' --offer_timeout"),
     "reserve": ("OPERATION_ERROR|RESERVE is not part of this cluster yet", "Not implemented"),
-    "health check": ("ERROR", "Not implemented; the task is refused rather than run unchecked"),
-    "check": ("ERROR", "Not implemented, like health checks"),
     "group without resources": ("STARTING RUNNING FINISHED", "A group has no executor process that needs any"),
     "gone, events": ("200 RESCIND UPDATE FAILURE", "Offers are rescinded first, so no replacement is launched there"),
     "unreachable, fields": ("SOURCE_MASTER agent_id container_status message reason unreachable_time",

@@ -32,7 +32,7 @@ def test_services_show_how_often_their_copies_have_failed(capsys: pytest.Capture
     heading, first, second = (line.split() for line in capsys.readouterr().out.splitlines())
     shown = dict(zip(heading, first, strict=True))
     assert (shown["RUNNING"], shown["FAILURES"], shown["COPIES"]) == ("1/2", "5", "web.0.7,web.1.2")
-    assert dict(zip(heading[:5], second, strict=False))["FAILURES"] == "0"
+    assert dict(zip(heading[:6], second, strict=False))["FAILURES"] == "0"
 
 
 def updating(**given: Any) -> dict[str, Any]:

@@ -1,0 +1,80 @@
+"""The checks of an agent's command tasks: starts them in the port `checks`, and acts on their results.
+
+Results are persisted with the status update that reports them, so a restarted agent continues its counts.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.check_results import after_probe
+from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
+from mesos_actor.actors.agent_parts.status_updates import CHECKS, StatusUpdates
+from mesos_actor.actors.agent_parts.tasks import Tasks
+from mesos_actor.actors.agent_parts.update_streams import WINDOW
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.protocol.ids import Address, ContainerId
+from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
+
+REPORT_TIMER = "check:"
+"""Timer prefix, followed by the container id: retries an update for which the task's stream had no room."""
+
+
+class Checks:
+    """Reports changed results, and kills a task whose health check has failed too often."""
+
+    def __init__(self, reports: StatusUpdates, tasks: Tasks, sessions: ExecSessions, workload: Workload) -> None:
+        self._reports = reports
+        self._tasks = tasks
+        self._sessions = sessions
+        self._workload = workload
+        tasks.check_listeners.append(self.start)
+
+    def start(self, ctx: Context, run: TaskRun) -> None:
+        """Start the checks of a running task, or resume them after a restart."""
+        launch = self._sessions.launch_of(run)
+        for purpose, check in run.task.checks().items():
+            delay_ms = max(0, check.delay_ms - _running_ms(ctx, run))
+            ctx.send(CHECKS, StartCheck(launch, run.pid, purpose, replace(check, delay_ms=delay_ms)))
+        self.report(ctx, run.container_id)
+
+    @handles(ProbeResult, sender=Sender.PORT)
+    def on_result(self, ctx: Context, _sender: Address, result: ProbeResult) -> None:
+        run = self._running(result.container_id)
+        if run is None or run.stream.checks is None:
+            return
+        check = run.task.checks()[result.purpose]
+        state, text = after_probe(run.stream.checks, check, result, _running_ms(ctx, run))
+        run.stream.checks = replace(state, unreported=(result.purpose, text)) if text else state
+        if text:
+            self.report(ctx, run.container_id)
+        if state.fatal_failure:
+            ctx.log("unhealthy", task=run.task.task_id, framework=run.framework_id, text=text)
+            self._tasks.kill(ctx, run, run.task.kill_grace_ms)
+
+    @timer(REPORT_TIMER)
+    def report(self, ctx: Context, name: str) -> None:
+        """Send the unreported result, if any. While the framework acknowledges nothing, only the newest is kept."""
+        run = self._running(ContainerId(name))
+        if run is None or (state := run.stream.checks) is None or state.unreported is None:
+            return
+        if len(run.stream.pending) < WINDOW:
+            run.stream.checks = replace(state, unreported=None)
+            self._reports.send_check_result(ctx, run, *state.unreported)
+        else:
+            self._reports.send_health(ctx, run, state)
+            ctx.set_timer(REPORT_TIMER + name, SECOND_US)
+
+    def _running(self, container_id: ContainerId) -> TaskRun | None:
+        run = self._workload.containers.get(container_id)
+        if not isinstance(run, TaskRun) or run.stream.state is not TaskState.RUNNING or run.overdue:
+            return None
+        return None if self._workload.frameworks[run.framework_id].leaving else run
+
+
+def _running_ms(ctx: Context, run: TaskRun) -> int:
+    return max(0, ctx.now_us - run.stream.running_since_us) // 1_000

@@ -1,0 +1,1 @@
+"""The probes of health checks, readiness checks and general checks."""

@@ -1,0 +1,77 @@
+"""Command probes, which run as exec sessions and so share the task's container, user and limits."""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from collections.abc import Generator
+from contextlib import closing
+
+from msgspec.structs import replace
+
+from mesos_actor.isolation.checks.port import Probe
+from mesos_actor.isolation.exec_sessions.session import SessionProcess
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.messages.checks import StartCheck
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
+
+MAX_COMMANDS = 128
+MAX_COMMANDS_PER_FRAMEWORK = 16
+"""Limits on command probes that run at once on an agent. Further probes wait."""
+MAX_OUTPUT_BYTES = 200
+"""The end of the command's output that is part of the result."""
+_NO_ID = OperationId("")
+
+
+class CommandProber:
+    """`running` has the framework of each running command probe, and is shared by all probers of the agent."""
+
+    def __init__(self, order: StartCheck, targets: Targets, running: list[FrameworkId]) -> None:
+        own, check = order.launch.command, order.check
+        command = replace(own, argv=check.argv, shell=False, env=own.env | dict(check.env), input=False)
+        self._spawn = SpawnExec(_NO_ID, "", replace(order.launch, command=command), order.pid)
+        self._targets = targets
+        self._running = running
+
+    def probe(self) -> Probe:
+        running, framework_id = self._running, self._spawn.launch.framework_id
+        while len(running) >= MAX_COMMANDS or running.count(framework_id) >= MAX_COMMANDS_PER_FRAMEWORK:
+            yield False
+        results: deque[ExecResult] = deque()
+        running.append(framework_id)
+        try:
+            with closing(SessionProcess(self._spawn, self._targets, results.append)) as session:
+                return (yield from _follow(session, results))
+        except (MesosActorError, OSError) as error:
+            raise Unavailable(f"cannot start the command: {error}") from None
+        finally:
+            running.remove(framework_id)
+
+    def close(self) -> None:
+        """Do nothing: each probe ends its own session."""
+
+
+def _follow(session: SessionProcess, results: deque[ExecResult]) -> Probe:
+    result = yield from _next_result(results, counts=False)
+    output, read_bytes = b"", 0
+    while not result.error and result.wait_status is None:
+        session.on_request(ReadExec(_NO_ID, "", read_bytes))
+        result = yield from _next_result(results, counts=True)
+        output, read_bytes = (output + result.data)[-MAX_OUTPUT_BYTES:], read_bytes + len(result.data)
+        if result.data and read_bytes > MAX_OUTPUT_BYTES:
+            yield True  # endless output must not hold the loop
+    if result.wait_status is None:
+        return None, result.error
+    code = os.waitstatus_to_exitcode(result.wait_status)
+    if code < 0:
+        return None, f"terminated by signal {-code}"
+    text = "".join(one if one.isprintable() else " " for one in output.decode(errors="replace")).strip()
+    return code, f"exit status {code}: {text}".removesuffix(": ")
+
+
+def _next_result(results: deque[ExecResult], counts: bool) -> Generator[bool, None, ExecResult]:
+    while not results:
+        yield counts
+    return results.popleft()

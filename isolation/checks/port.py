@@ -1,0 +1,132 @@
+"""The port `checks`: runs each check's probes at their interval, and times them out.
+
+A probe is a generator that never blocks. Probes start and are polled in batches, because waking the process costs more
+than a probe does. A timeout counts only the planned waits, so a stalled agent fails no task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Mapping
+from contextlib import closing
+from typing import Protocol
+
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.protocol.ids import Address, ContainerId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck, StopChecks
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
+
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartCheck, StopChecks), Sender.PORT)
+MIN_POLL_MS = 10
+BATCH_MS = 100
+"""Probes start at multiples of this time, which is also the longest wait between two polls."""
+MAX_WAIT_MS = 60_000
+"""Longer pauses are divided, because a stopped check stays in its batch until the batch is due."""
+
+Outcome = tuple[int | None, str]
+"""`code` and `text` of a ProbeResult."""
+Probe = Generator[bool, None, Outcome]
+"""Yields True while it waits for the task, and False while it waits for the agent's own preparations."""
+
+
+class Prober(Protocol):
+    """Makes the probes of one check."""
+
+    def probe(self) -> Probe:
+        """Run one probe. Raises Unavailable if the agent lacks the means, which does not count against the task."""
+        ...
+
+    def close(self) -> None:
+        """Release the resources that the probes share."""
+
+
+class ChecksPort:
+    """`make_prober` is called once for each check."""
+
+    def __init__(self, make_prober: Callable[[StartCheck], Prober]) -> None:
+        self._make_prober = make_prober
+        #: Container -> purpose -> a generator that yields the milliseconds until its next step.
+        self.checks: dict[ContainerId, dict[str, Generator[int, None, None]]] = {}
+        self._batches: dict[int, list[Generator[int, None, None]]] = {}
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not may_send(ACCEPTS, principal, message):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, StopChecks):
+            self._stop(message.container_id)
+        elif isinstance(message, StartCheck):
+            checks = self.checks.setdefault(message.launch.container_id, {})
+            if message.purpose not in checks:
+                checks[message.purpose] = self._run(sender, message)
+                self._step([checks[message.purpose]])
+
+    def _step(self, batch: list[Generator[int, None, None]]) -> None:
+        waits = [(check, next(check, None)) for check in batch]
+        now_ms = self._outlet.now_us() // 1_000
+        for check, wait_ms in waits:
+            if wait_ms is not None:
+                grid_ms = BATCH_MS if wait_ms >= BATCH_MS else 1
+                self._batch_at((now_ms + wait_ms + grid_ms // 2) // grid_ms * grid_ms, now_ms).append(check)
+
+    def _batch_at(self, due_ms: int, now_ms: int) -> list[Generator[int, None, None]]:
+        if due_ms not in self._batches:
+            self._batches[due_ms] = []
+            self._outlet.call_later((due_ms - now_ms) * 1_000, lambda: self._step(self._batches.pop(due_ms)))
+        return self._batches[due_ms]
+
+    def _run(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
+        check, container_id = order.check, order.launch.container_id
+        last_code, last_problem = None, ""
+        yield from _pause(check.delay_ms)
+        with closing(self._make_prober(order)) as prober:
+            while True:
+                try:
+                    code, text = yield from _timed(prober.probe(), check.timeout_ms)
+                except Unavailable as error:
+                    if str(error) != last_problem:
+                        self._outlet.log("probe_skipped", "warning", container=container_id, text=str(error))
+                    last_problem = str(error)
+                else:
+                    if code != last_code or not check.passes(code):
+                        self._outlet.send(agent, ProbeResult(container_id, order.purpose, code, text))
+                    last_code, last_problem = code, ""
+                yield from _pause(check.interval_ms)
+
+    def _stop(self, container_id: ContainerId) -> None:
+        for check in self.checks.pop(container_id, {}).values():
+            check.close()
+
+    def on_flush(self) -> None:
+        """Do nothing: orders take effect at once."""
+
+    def close(self) -> None:
+        """End all checks. The port stays usable."""
+        for container_id in list(self.checks):
+            self._stop(container_id)
+
+
+def _pause(total_ms: int) -> Generator[int, None, None]:
+    for left_ms in range(total_ms, 0, -MAX_WAIT_MS):
+        yield min(left_ms, MAX_WAIT_MS)
+
+
+def _timed(probe: Probe, timeout_ms: int) -> Generator[int, None, Outcome]:
+    waited_ms = counted_ms = 0
+    try:
+        while True:
+            counts = next(probe)
+            if 0 < timeout_ms <= counted_ms:
+                return None, f"timed out after {timeout_ms} ms"
+            wait_ms = min(max(MIN_POLL_MS, waited_ms // 2), BATCH_MS)
+            waited_ms += wait_ms
+            counted_ms += wait_ms * counts
+            yield wait_ms
+    except StopIteration as end:
+        outcome: Outcome = end.value
+        return outcome
+    finally:
+        probe.close()

@@ -1,0 +1,50 @@
+"""The invariant of health checks and readiness checks."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.check_values import GENERAL, HEALTH, Check
+from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck
+from mesos_actor.protocol.messages.scheduler import Update
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.simulation.checks.base import ClusterInvariant
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
+
+
+class HealthFollowsProbes(ClusterInvariant):
+    """A task is reported healthy only after its health check and its readiness check have passed, and is killed as
+    unhealthy only after enough failed probes."""
+
+    name = "health-follows-probes"
+    looks_at = (Update,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._checks: dict[ContainerId, dict[str, Check]] = {}
+        #: Results by container, purpose and whether the probe passed.
+        self._results: Counter[tuple[ContainerId, str, bool]] = Counter()
+        sim.world.listen(StartCheck, self._note)
+        sim.world.listen(ProbeResult, self._note)
+
+    def _note(self, _host: str, message: Message) -> None:
+        if isinstance(message, StartCheck):
+            self._checks.setdefault(message.launch.container_id, {})[message.purpose] = message.check
+        elif isinstance(message, ProbeResult):
+            passed = self._checks[message.container_id][message.purpose].passes(message.code)
+            self._results[message.container_id, message.purpose, passed] += 1
+
+    def look(self, event: Event) -> None:
+        if self._checks and isinstance(event.message, Update):
+            self._judge(event.message.status)
+
+    def _judge(self, status: Status) -> None:
+        for purpose, check in self._checks.get(status.container_id, {}).items():
+            if status.healthy and purpose != GENERAL and not self._results[status.container_id, purpose, True]:
+                self.fail(f"{status.task_id} is reported healthy although its {purpose} has never passed")
+            failures = self._results[status.container_id, purpose, False]
+            if purpose == HEALTH and status.is_killed_as_unhealthy and failures < check.consecutive_failures:
+                self.fail(f"{status.task_id} was killed as unhealthy after only {failures} failed probes")

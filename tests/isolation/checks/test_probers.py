@@ -1,0 +1,131 @@
+"""Probes of real sockets, namespaces and commands."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import ssl
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from mesos_actor.isolation.checks import sockets
+from mesos_actor.isolation.checks.network import MAX_RESPONSE_BYTES, NetworkProber
+from mesos_actor.isolation.checks.port import Outcome
+from mesos_actor.isolation.checks.probers import checks_port
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.protocol.ids import ContainerId, Principal
+from mesos_actor.protocol.messages.check_values import HEALTH, Check
+from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Command, ContainerSpec
+from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.benches import AGENT, FRAMEWORK, RealBench
+from tests.isolation.exec_sessions.port_bench import RunningTask
+
+PATIENCE_S = 60
+LISTENER = """
+import socket, sys
+from mesos_actor.isolation.confinement.namespaces import loopback_up
+loopback_up()
+server = socket.create_server(("127.0.0.1", 1))
+print("listening", flush=True)
+sys.stdin.read()
+"""
+
+
+def probe(check: Check, pid: int = 0) -> Outcome:
+    command = Command(("x",), container=ContainerSpec(network="own") if pid else None)
+    order = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, command, Resources()), pid, HEALTH, check)
+    with contextlib.closing(NetworkProber(order, Targets(Path("/nonexistent"), False))) as prober:
+        steps = prober.probe()
+        with pytest.raises(StopIteration) as end:
+            for _ in range(PATIENCE_S * 200):
+                next(steps)
+                time.sleep(0.005)
+    outcome: Outcome = end.value.value
+    return outcome
+
+
+@contextlib.contextmanager
+def serving(response: bytes, tls: ssl.SSLContext | None = None) -> Iterator[int]:
+    def answer() -> bytes:
+        plain, _ = server.accept()
+        with plain if tls is None else tls.wrap_socket(plain, server_side=True) as connection:
+            request = connection.recv(1_000)
+            connection.sendall(response)
+            return request
+
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
+        server.settimeout(PATIENCE_S)
+        request = pool.submit(answer)
+        yield server.getsockname()[1]
+        assert request.result().startswith(b"GET /up HTTP/1.1\r\nHost: 127.0.0.1:")
+
+
+@pytest.mark.parametrize(
+    ("response", "code"),
+    [
+        (b"HTTP/1.0 503 Busy\r\n\r\n", 503),
+        (b"HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 204\r\n\r\n", 204),
+        (b"", None),
+        (b"x" * MAX_RESPONSE_BYTES, None),
+    ],
+    ids=["error", "interim", "empty", "garbage"],
+)
+def test_an_http_probe_returns_the_final_status(response: bytes, code: int | None) -> None:
+    with serving(response) as port:
+        assert probe(Check("http", port=port, path="/up"))[0] == code
+
+
+def test_an_https_probe_accepts_any_certificate(tmp_path: Path) -> None:
+    line = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=other -keyout key -out certificate"
+    subprocess.run(line.split(), cwd=tmp_path, check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+
+    with serving(b"HTTP/1.1 200 OK\r\n\r\n", tls) as port:
+        assert probe(Check("https", port=port, path="/up")) == (200, "HTTP status 200")
+
+
+@pytest.mark.parametrize("uses_helper", [False, True])
+def test_a_probe_connects_in_the_tasks_namespace(monkeypatch: pytest.MonkeyPatch, uses_helper: bool) -> None:
+    if subprocess.run(["unshare", "-Urn", "true"], check=False).returncode:
+        pytest.skip("this host allows no user namespaces")
+    if uses_helper:
+        monkeypatch.setattr(sockets, "setns", Mock(side_effect=PermissionError))
+    argv = ["unshare", "-Urn", sys.executable, "-c", LISTENER]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as task:
+        assert task.stdout is not None and task.stdout.readline() == b"listening\n"
+
+        assert probe(Check("tcp", port=1), task.pid) == (0, "port 1: connected")
+        assert probe(Check("tcp", port=1)) == (1, "port 1: Connection refused")
+
+
+@pytest.mark.parametrize(
+    ("argv", "timeout_ms", "code", "text"),
+    [
+        (("sh", "-c", "echo $OWN $ADDED; cat stdout; exit 3"), 0, 3, "exit status 3: a b ready"),
+        (("yes",), 50, None, "timed out after 50 ms"),
+        (("no-such-program",), 0, None, "no such program"),
+    ],
+)
+def test_a_command_runs_like_its_task(
+    real: RealBench, argv: tuple[str, ...], timeout_ms: int, code: int | None, text: str
+) -> None:
+    task = RunningTask(real, Command(("echo ready; exec sleep 1000",), shell=True, env={"OWN": "a"}), "ready")
+    check = Check("command", argv, (("ADDED", "b"),), delay_ms=0, timeout_ms=timeout_ms)
+    port = checks_port(real.work_dir, has_cgroups=False)
+    port.start(real.inbox)
+
+    real.do(lambda: port.on_message(AGENT, "", Principal("local"), StartCheck(task.launch, task.pid, HEALTH, check)))
+    result = real.expect(ProbeResult)
+    real.do(port.close)
+
+    assert (result.code, text in result.text) == (code, True)

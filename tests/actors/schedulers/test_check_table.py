@@ -55,12 +55,12 @@ def test_an_update_keeps_the_old_copy_until_the_new_one_is_ready(gets_ready: boo
     service.crash()
     service.start()
     sim.run(20)
-    assert {task for _, task in sim.live_tasks()} == {"web.0.1", "web.0.2"}
+    assert {name.rpartition(".")[0] for name in sim.agents[0].running()} == {"web.0.1", "web.0.2"}
 
     sim.agents[0].probes = lambda _: gets_ready
     sim.run(60)
 
-    assert {task for _, task in sim.live_tasks()} == {"web.0.2" if gets_ready else "web.0.1"}
+    assert {name.rpartition(".")[0] for name in sim.agents[0].running()} == {"web.0.2" if gets_ready else "web.0.1"}
     assert ("web.0.2 was not ready within 60" in service.framework.state.trial.stopped) != gets_ready
 
 

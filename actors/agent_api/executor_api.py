@@ -110,7 +110,7 @@ class ExecutorApi:
         check_post(request)
         self._check_identified(request)
         call = READERS[request.headers["content-type"]]("executor.Call", request.body)
-        executor = self._caller(request, call)
+        executor = self._caller(ctx, request, call)
         if call["type"] == "SUBSCRIBE":
             self._subscribe(ctx, request, executor, call["subscribe"])
             return
@@ -142,7 +142,7 @@ class ExecutorApi:
         expected = any(not executor.address for executor in self._view.workload.executors())
         raise CallError(503 if expected else 403, NOT_IDENTIFIED)
 
-    def _caller(self, request: HttpRequest, call: Json) -> Executor:
+    def _caller(self, ctx: Context, request: HttpRequest, call: Json) -> Executor:
         framework = self._view.workload.frameworks.get(call["framework_id"]["value"])
         if framework is None:
             raise CallError(400, "Framework cannot be found")
@@ -150,6 +150,7 @@ class ExecutorApi:
         if executor is None:
             raise CallError(400, "Executor cannot be found")
         if not may_speak_for(request.principal, executor):
+            self._executors.cut_off(ctx, request.principal, executor.container_id)
             raise CallError(403, f"Principal '{request.principal}' is not executor '{executor.info.executor_id}'")
         return executor
 

@@ -93,6 +93,9 @@ NOT_REGISTERED = TaskOutcome(
 NOT_BACK = TaskOutcome(
     TaskState.GONE, Reason.EXECUTOR_REREGISTRATION_TIMEOUT, "The executor did not come back to the agent in time"
 )
+IMPOSTOR = TaskOutcome(
+    TaskState.FAILED, Reason.EXECUTOR_TERMINATED, "The executor was killed because it claimed to be another executor"
+)
 KILLED_QUEUED = TaskOutcome(
     TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, "Killed before it was delivered to the executor"
 )
@@ -132,7 +135,7 @@ class Executors:
             ctx.send(CONTAINERIZER, launch)
             executor.size_told = executor.total.now()
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
-        elif executor.stopping:
+        elif executor.stopping or executor.must_stop:
             return "The executor is being ended"
         elif not executor.address and len(executor.runs) >= self._settings.max_queued_tasks:
             return f"{self._settings.max_queued_tasks} tasks wait for this executor already (max_queued_tasks)"
@@ -215,6 +218,20 @@ class Executors:
         for run in runs:
             if run.kill_grace_ms is not None:
                 executor.send(ctx, KillExecutorTask(run.task.task_id, run.kill_grace_ms))
+        if executor.must_stop:
+            self.shut_down(ctx, executor)
+
+    def cut_off(self, ctx: Context, principal: Principal, claimed: ContainerId) -> bool:
+        """Disconnect and kill the executor with this principal if `claimed` is not its container. Returns whether so."""
+        kind, _, own = principal.partition(":")
+        if kind != "executor" or own == claimed:
+            return False
+        executor = self._workload.containers.get(ContainerId(own))
+        if isinstance(executor, Executor) and executor.ending is None:
+            ctx.warn("executor_cut_off", container=own, claimed=claimed)
+            self._destroy(ctx, executor, IMPOSTOR)
+            self.disconnect(ctx, executor)
+        return True
 
     def admitted(self, ctx: Context, sender: Address, message: RegisterExecutor) -> Address | None:
         """Return the sender if its key is valid for the container that it names; otherwise send a refusal."""
@@ -224,6 +241,7 @@ class Executors:
         ctx.warn("executor_not_admitted", sender=sender, principal=ctx.principal, container=container_id)
         text = f"principal '{ctx.principal}' may not speak for container '{container_id}'"
         ctx.send(sender, Refused("unauthorized", text, fatal=True, about="RegisterExecutor"))
+        self.cut_off(ctx, ctx.principal, container_id)
         return None
 
     @handles(ExecutorUpdate, sender=Sender.EXECUTOR)
@@ -233,6 +251,8 @@ class Executors:
     def registered(self, ctx: Context, sender: Address, message: ExecutorUpdate | FromExecutor) -> Executor | None:
         """Return the executor that the message names, if it registered from `sender`."""
         executor = self._workload.executor(message.framework_id, message.executor_id)
+        if executor is not None and self.cut_off(ctx, ctx.principal, executor.container_id):
+            executor = None
         if executor is not None and sender == executor.address:
             return executor
         ctx.warn("not_from_executor", sender=sender, principal=ctx.principal)
@@ -350,6 +370,13 @@ class Executors:
         if executor.address:
             executor.send(ctx, KillExecutorTask(run.task.task_id, grace_ms))
             self._doubt(ctx, executor)
+
+    def shut_down_reliably(self, ctx: Context, executor: Executor) -> None:
+        """Like `shut_down`, but a restarted agent repeats it."""
+        if not executor.must_stop:
+            executor.must_stop = True
+            ctx.persist(executor.record_key, executor.record(self._settings.boot_id))
+        self.shut_down(ctx, executor)
 
     def shut_down(self, ctx: Context, executor: Executor) -> None:
         """Ask the executor to end its tasks and exit. Its container is killed after the grace period."""

@@ -103,6 +103,7 @@ class Recovery:
             ctx.warn("record_without_framework", framework=record.framework_id)
             return
         executor = Executor(record.framework_id, record.role, record.executor, record.container_id)
+        executor.must_stop = record.must_stop
         self._workload.add_executor(framework, executor)
 
     def _load_task(self, ctx: Context, record: TaskRecord) -> None:
@@ -119,6 +120,7 @@ class Recovery:
         elif not stream.history:
             stream.history.append((stream.running_since_us or launched_us, stream.state, "", ""))
         run = TaskRun(record.framework_id, record.role, record.task, record.container_id, stream)
+        run.group_container = record.group_container
         self._workload.add_run(framework, run)
         if record.task.executor is None:
             if stream.terminal:
@@ -177,7 +179,8 @@ class Recovery:
     def _recover_running(self, ctx: Context, run: TaskRun) -> None:
         """Recover a running task. No update is needed, unless RUNNING was never reported or a kill was in progress."""
         if run.stream.state is TaskState.KILLING:
-            self._tasks.kill(ctx, run, max(0, run.task.kill_grace_ms))
+            grace_ms = run.stream.kill_grace_ms
+            self._tasks.kill(ctx, run, max(0, run.task.kill_grace_ms) if grace_ms is None else grace_ms)
         self._tasks.running(ctx, run)
         if run.stream.running_since_us:
             self._tasks.limit(ctx, run)

@@ -106,6 +106,7 @@ class StatusUpdates:
             exit_status=outcome.exit_status,
             signal=outcome.signal,
             statistics=outcome.statistics,
+            group_executor=run.task.group_executor,
         )
         if stream.checks is not None:
             status = replace(status, changed_check=changed_check)

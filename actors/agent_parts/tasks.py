@@ -7,8 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
+from mesos_actor.actors.agent_parts.group_fate import members_to_kill, sidecar_failure
 from mesos_actor.actors.agent_parts.launches import (
     TaskOutcome,
     as_user,
@@ -138,10 +141,14 @@ class Tasks:
         )
         self._workload.add_run(framework, run)
         self._workload.containers[name] = run
+        if task.group:
+            run.group_container = next(iter(framework.groups[task.group].values())).group_container or name
         ctx.persist(run.record_key, run.record())
         command = as_user(task.command, framework.info)
         agent_id = self._registration.identity.agent_id
         launch = command_container(framework_id, task, command, name, agent_id)
+        if task.group:
+            launch = replace(launch, group_container=run.group_container)
         if self._http_endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
         ctx.send(CONTAINERIZER, launch)
@@ -260,21 +267,23 @@ class Tasks:
 
     def kill(self, ctx: Context, run: TaskRun, grace_ms: int) -> None:
         """Kill a command task. KILLING is reported once, and only after RUNNING was reported."""
-        run.kill_grace_ms = grace_ms
+        run.kill_grace_ms = run.stream.kill_grace_ms = grace_ms
         if run.stream.state is TaskState.RUNNING:
             self._reports.send_state(ctx, run, TaskState.KILLING)
         if not self.delays.postpone(ctx, run, grace_ms):
             ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
 
-    def kill_group(self, ctx: Context, framework_id: FrameworkId, group: str) -> None:
-        """Kill the live tasks of a task group, because one of its tasks has failed or cannot start."""
+    def kill_group(
+        self, ctx: Context, framework_id: FrameworkId, group: str, has_failed: bool = True, failure: str = ""
+    ) -> None:
+        """Kill the tasks of a group that must end because another has ended. With a `failure`, they end as FAILED."""
         framework = self._workload.frameworks.get(framework_id)
-        for run in framework.groups.pop(group, {}).values() if framework is not None else ():
-            if run.stream.terminal or run.executor is not None:
-                continue
-            if run.stream.state is not TaskState.KILLING:
-                # Also for a task that is still staging: a restarted agent resumes a kill only from this state.
-                self._reports.send_state(ctx, run, TaskState.KILLING, message="Another task of its group has ended")
+        if framework is None or framework.leaving:
+            return
+        for run in members_to_kill(framework.groups.get(group, {}).values(), has_failed):
+            run.stream.sidecar_failure = failure if run.kill_grace_ms is None else ""
+            # Also for a task that is still staging: a restarted agent resumes a kill only from this state.
+            self._reports.send_state(ctx, run, TaskState.KILLING, message="Another task of its group has ended")
             self.kill(ctx, run, max(0, run.task.kill_grace_ms))
 
     @handles(ShutdownExecutor, sender=Sender.LEADER)
@@ -284,7 +293,7 @@ class Tasks:
         if framework is None:
             return
         if name in framework.executors:
-            self._executors.shut_down(ctx, framework.executors[name])
+            self._executors.shut_down_reliably(ctx, framework.executors[name])
             return
         for task_id in framework.group_executors.get(name, (TaskId(name),)):
             run = framework.runs.get(task_id)
@@ -351,10 +360,14 @@ class Tasks:
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Persist the task's end, then let the containerizer delete its own record of it."""
+        if run.stream.sidecar_failure and outcome.state is TaskState.KILLED:
+            text = run.stream.sidecar_failure
+            outcome = TaskOutcome(TaskState.FAILED, Reason.COMMAND_FAILED, text, statistics=outcome.statistics)
         self._reports.end(ctx, run, outcome)
         ctx.send(CONTAINERIZER, ForgetContainer(run.container_id))
-        if run.task.group and outcome.state is not TaskState.FINISHED:
-            self.kill_group(ctx, run.framework_id, run.task.group)
+        if run.task.group:
+            has_failed = outcome.state is not TaskState.FINISHED
+            self.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))
 
     def on_missing(self, ctx: Context, missing: tuple[tuple[FrameworkId, TaskId], ...]) -> None:
         """Report reliably the tasks that the master expects here but that do not exist."""

@@ -76,6 +76,7 @@ class Stream:
         "history",
         "in_flight",
         "key",
+        "kill_grace_ms",
         "next_number",
         "pending",
         "received",
@@ -84,6 +85,7 @@ class Stream:
         "run_id",
         "running_since_us",
         "saved",
+        "sidecar_failure",
         "state",
         "task_id",
     )
@@ -113,6 +115,8 @@ class Stream:
         self.healthy: bool | None = None
         #: set when a command task with checks has started
         self.checks: CheckState | None = None
+        self.kill_grace_ms: int | None = None
+        self.sidecar_failure = ""
 
     @property
     def terminal(self) -> bool:
@@ -162,6 +166,7 @@ class UpdateStreams:
         stream.history = list(record.history if record.ended is None else record.ended.history)
         stream.ended = record.ended
         stream.healthy, stream.checks = record.healthy, record.checks
+        stream.kill_grace_ms, stream.sidecar_failure = record.kill_grace_ms, record.sidecar_failure
         return stream
 
     def verdict(self, stream: Stream, state: TaskState, name: str) -> UpdateVerdict:
@@ -223,6 +228,8 @@ class UpdateStreams:
             stream.ended,
             stream.healthy,
             stream.checks,
+            stream.kill_grace_ms,
+            stream.sidecar_failure,
         )
 
     def acknowledge(self, stream: Stream, update_id: UpdateId, now_us: int) -> list[Update] | None:

@@ -48,6 +48,7 @@ class TaskRun:
         "container_id",
         "executor",
         "framework_id",
+        "group_container",
         "kill_grace_ms",
         "killed_by",
         "overdue",
@@ -66,6 +67,8 @@ class TaskRun:
         self.task = task
         self.container_id = container_id
         self.stream = stream
+        #: As in LaunchContainer.
+        self.group_container = ContainerId("")
         #: The main process of a command task; 0 until it has started.
         self.pid = 0
         self.executor: Executor | None = None
@@ -85,7 +88,15 @@ class TaskRun:
     def record(self) -> TaskRecord:
         history = self.stream.history
         launched_us = history[0][0] if history else 0
-        return TaskRecord(self.framework_id, self.role, self.task, self.stream.run_id, self.container_id, launched_us)
+        return TaskRecord(
+            self.framework_id,
+            self.role,
+            self.task,
+            self.stream.run_id,
+            self.container_id,
+            launched_us,
+            self.group_container,
+        )
 
     def report(self, whole: bool = False) -> TaskReport:
         """Build the task's report for the master; `whole` includes the full history."""
@@ -116,6 +127,7 @@ class Executor:
         "framework_id",
         "in_doubt",
         "info",
+        "must_stop",
         "pid",
         "registered",
         "role",
@@ -140,6 +152,8 @@ class Executor:
         #: It has registered once, perhaps with a former incarnation of the agent.
         self.registered = False
         self.stopping = False
+        #: Its shutdown was requested, perhaps from a former incarnation of the agent.
+        self.must_stop = False
         #: Whether a reconciliation is scheduled, in case a message to the executor gets no response.
         self.in_doubt = False
         #: The outcome for its tasks when the container exits, if there is a more specific one than the exit.
@@ -176,7 +190,7 @@ class Executor:
         return f"executor/{self.framework_id}/{self.info.executor_id}"
 
     def record(self, boot_id: str) -> ExecutorRecord:
-        return ExecutorRecord(self.framework_id, self.role, self.info, self.container_id, boot_id)
+        return ExecutorRecord(self.framework_id, self.role, self.info, self.container_id, boot_id, self.must_stop)
 
     def report(self) -> ExecutorReport:
         return ExecutorReport(self.framework_id, self.info, self.role, self.container_id)
@@ -194,7 +208,7 @@ class HostedFramework:
         #: when it was removed, as far as is known here
         self.left_us = 0
         self.runs: dict[TaskId, TaskRun] = {}
-        #: The runs of each task group that is not being killed.
+        #: The runs of each task group.
         self.groups: dict[str, dict[TaskId, TaskRun]] = {}
         #: The runs of each `Task.group_executor`.
         self.group_executors: dict[str, dict[TaskId, TaskRun]] = {}
@@ -233,6 +247,11 @@ class Workload:
     def executor(self, framework_id: FrameworkId, executor_id: ExecutorId) -> Executor | None:
         framework = self.frameworks.get(framework_id)
         return framework.executors.get(executor_id) if framework is not None else None
+
+    def sandboxes_in_use(self) -> tuple[ContainerId, ...]:
+        """The containers that run, or whose sandboxes hold the group volumes of a running task."""
+        runs = (entry for entry in self.containers.values() if isinstance(entry, TaskRun))
+        return (*self.containers, *(run.group_container for run in runs if run.group_container))
 
     def serving(self) -> tuple[FrameworkId, ...]:
         """The hosted frameworks that are not leaving, at most MAX_TOLD."""

@@ -8,7 +8,7 @@ from typing import Protocol
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.live_tasks import LiveTasks
 from mesos_actor.actors.gateway_parts.task_groups import group_of, offered_task
-from mesos_actor.actors.gateway_parts.translation import Json
+from mesos_actor.actors.gateway_parts.translation import Json, duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
 from mesos_actor.protocol.messages.base import Message
@@ -167,9 +167,11 @@ class Calls:
     # -- tasks --------------------------------------------------------------------------------------------------------
 
     def _kill(self, ctx: Context, call: Json) -> None:
-        """Kill a task. Like a Mesos agent with default flags, use the task's grace period and not the call's."""
+        """Kill a task. The call's grace period overrides the task's, as with Mesos' --http_command_executor."""
+        grace = call.get("kill_policy", {}).get("grace_period")
+        grace_ms = -1 if grace is None else duration_ms(grace)
         agent_id = AgentId(call.get("agent_id", {}).get("value", ""))
-        kill = Kill(self.speaker.framework_id, TaskId(call["task_id"]["value"]), agent_id)
+        kill = Kill(self.speaker.framework_id, TaskId(call["task_id"]["value"]), agent_id, grace_ms=grace_ms)
         self.speaker.tasks.killed(kill)
         self.speaker.tell(ctx, kill)
 

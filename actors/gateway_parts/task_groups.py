@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.gateway_parts.translation import Json, task_of
+from mesos_actor.actors.gateway_parts.translation import Json, resources_of, task_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_error
-from mesos_actor.protocol.messages.values import Launch, Offer, Task
-from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, TOO_LARGE
+from mesos_actor.protocol.messages.values import ContainerSpec, Launch, Offer, PortMapping, Task
+from mesos_actor.protocol.validation.network import BRIDGE, MAX_PORTS
+from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, TOO_LARGE, sharing_error
+
+BRIDGE_NAMES = (BRIDGE, "mesos-bridge")
+"""The names of networks that stand for the agent's bridge."""
 
 
 def group_of(operation: Json, framework_id: str, offer: Offer | None, name: str) -> Launch:
@@ -24,18 +28,50 @@ def group_of(operation: Json, framework_id: str, offer: Offer | None, name: str)
     tasks = []
     for info in infos:
         try:
-            tasks.append(replace(offered_task(info, offer), group=name, group_executor=executor_id))
+            tasks.append(replace(offered_task(info, offer, "command" in info), group=name, group_executor=executor_id))
         except InvalidInput as error:
             raise InvalidInput(f"Task '{info['task_id']['value']}' is invalid: {error}") from None
-    return Launch(tuple(tasks))
+    commands = [task.command for task in tasks if task.command is not None]
+    if commands and (unshared := sharing_error(commands)):
+        raise InvalidInput(unshared)
+    return Launch(tuple(_on_network_of(operation["executor"], tasks)))
 
 
-def offered_task(info: Json, offer: Offer | None) -> Task:
+def _on_network_of(executor: Json, tasks: list[Task]) -> list[Task]:
+    """Put the tasks on the executor's network. The first task holds the executor's ports, and each port is published
+    by the task that holds it. Raises InvalidInput."""
+    networks = [one for one in executor.get("container", {}).get("network_infos", ()) if "name" in one]
+    if not networks or not tasks:
+        return tasks
+    ports = resources_of(one for one in executor.get("resources", ()) if one["name"] == "ports")
+    mappings = networks[0].get("port_mappings", ())
+    if len(mappings) > MAX_PORTS:
+        raise InvalidInput(f"The network has {len(mappings)} 'port_mappings'; at most {MAX_PORTS} are accepted")
+    left = [PortMapping(one["host_port"], one["container_port"], one.get("protocol", "tcp")) for one in mappings]
+    bridged = []
+    for task in (replace(tasks[0], resources=tasks[0].resources + ports), *tasks[1:]):
+        if task.command is None:
+            raise InvalidInput(f"Task '{task.task_id}' is invalid: A task of a group needs a command")
+        held = task.resources.ranges("ports")
+        own = tuple(one for one in left if any(first <= one.host_port <= last for first, last in held))
+        left = [one for one in left if one not in own]
+        container = replace(task.command.container or ContainerSpec(), network=BRIDGE, ports=own)
+        bridged.append(replace(task, command=replace(task.command, container=container)))
+    if left:
+        raise InvalidInput(f"'host_port' {left[0].host_port} is not among the group's 'ports' resources; add it")
+    return bridged
+
+
+def offered_task(info: Json, offer: Offer | None, in_group: bool = False) -> Task:
     """Convert a TaskInfo that is launched on `offer`, if that is known. Raises InvalidInput."""
     agent_id = info["agent_id"]["value"]
     if offer is not None and agent_id != offer.agent_id:
         raise InvalidInput(f"Task uses invalid agent {agent_id} while agent {offer.agent_id} is expected")
-    return task_of(info)
+    task = task_of(info)
+    command = task.command if task.executor is None else task.executor.command
+    if not in_group and command is not None and command.group_volumes:
+        raise InvalidInput("A volume with a PARENT sandbox path needs a task group; use LAUNCH_GROUP")
+    return task
 
 
 def _executor_error(executor: Json, framework_id: str) -> str:
@@ -45,8 +81,12 @@ def _executor_error(executor: Json, framework_id: str) -> str:
         return f"ExecutorInfo has an invalid FrameworkID (Actual: {named} vs Expected: {framework_id})"
     if executor.get("type") != "DEFAULT" or "command" in executor:
         return "Task groups run only with the default executor: set 'ExecutorInfo.type' to DEFAULT, without a command"
-    if shared := [field for field, value in executor.get("container", {}).items() if value and field != "type"]:
-        return f"'ExecutorInfo.container.{shared[0]}' is not supported: the tasks of a group share no container"
+    container = executor.get("container", {})
+    names = [one["name"] for one in container.get("network_infos", ()) if "name" in one]
+    if names and (len(names) > 1 or names[0] not in BRIDGE_NAMES):
+        return f"Network '{names[-1]:.100}' of 'network_infos' is not supported: name only 'mesos-bridge'"
+    if shared := [field for field, value in container.items() if value and field not in ("type", "network_infos")]:
+        return f"'ExecutorInfo.container.{shared[0]}' is not supported: set it on each task"
     if any("disk" in resource for resource in executor.get("resources", ())):
         return "'ExecutorInfo.resources' names a volume, and persistent volumes are not supported"
     return ""

@@ -21,6 +21,7 @@ from mesos_actor.protocol.messages.values import (
     ContainerSpec,
     ExecutorInfo,
     FrameworkInfo,
+    GroupVolume,
     Offer,
     PortMapping,
     Status,
@@ -192,6 +193,8 @@ def task_of(info: Json) -> Task:
         raise InvalidInput(problem)
     if info.get("max_completion_time", {}).get("nanoseconds", 0) < 0:
         raise InvalidInput("Task's `max_completion_time` must be non-negative")
+    if info.get("kill_policy", {}).get("grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("Task's 'kill_policy.grace_period' must be non-negative")
     grace = info.get("kill_policy", {}).get("grace_period")
     return Task(
         task_id=TaskId(info["task_id"]["value"]),
@@ -229,7 +232,9 @@ def duration_ms(duration: Json) -> int:
 def executor_of(info: Json) -> ExecutorInfo:
     """Convert a mesos.v1.ExecutorInfo. Raises InvalidInput."""
     if info.get("type", "CUSTOM") == "DEFAULT" or "command" not in info:
-        raise InvalidInput("The default executor is not part of this cluster yet; use a command, or an executor's own")
+        raise InvalidInput("An executor of LAUNCH needs a command; the default executor is for LAUNCH_GROUP")
+    if info.get("shutdown_grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("ExecutorInfo's 'shutdown_grace_period' must be non-negative")
     return ExecutorInfo(
         executor_id=ExecutorId(info["executor_id"]["value"]),
         command=command_of(info["command"], info.get("container")),
@@ -256,7 +261,15 @@ def command_of(info: Json, container: Json | None) -> Command:
         user=info.get("user", ""),
         container=None if container is None else container_of(container),
         terminal=container is not None and "tty_info" in container and container.get("type") != "DOCKER",
+        group_volumes=tuple(filter(None, map(_group_volume_of, (container or {}).get("volumes", ())))),
     )
+
+
+def _group_volume_of(info: Json) -> GroupVolume | None:
+    source = info.get("source", {}).get("sandbox_path", {})
+    if source.get("type") != "PARENT":
+        return None
+    return GroupVolume(source["path"], info["container_path"], info.get("mode") == "RO")
 
 
 def uri_of(info: Json) -> Uri:
@@ -275,8 +288,12 @@ def container_of(info: Json) -> ContainerSpec | None:
     image = own.get("image" if docker else "name", "")
     volumes = []
     for one in info.get("volumes", ()):
+        if _group_volume_of(one) is not None:
+            continue
         if "host_path" not in one:
-            raise InvalidInput(f"Volume at '{one.get('container_path', '')}' has no 'host_path', the only source known")
+            raise InvalidInput(
+                f"Volume at '{one.get('container_path', '')}' needs a 'host_path' or a PARENT sandbox path"
+            )
         volumes.append(Volume(one["host_path"], one["container_path"], one.get("mode") == "RO"))
     if not (image or volumes):
         return None
@@ -347,7 +364,7 @@ def status_json(status: Status, has: Capabilities) -> Json:
     if status.update_id:
         found["uuid"] = uuid_of(status.update_id)
     if status.update_id or status.executor_id:
-        found["executor_id"] = {"value": status.executor_id or status.task_id}
+        found["executor_id"] = {"value": status.executor_id or status.group_executor or status.task_id}
     if status.labels:
         found["labels"] = {"labels": [{"key": key, "value": value} for key, value in status.labels]}
     if status.container_id:

@@ -202,7 +202,8 @@ class Launches:
                     executors[task.executor.executor_id] = task.executor
                 continue
             first_problem = first_problem or problem
-            status = self._failed(ctx, framework, agent.agent_id, task, TaskState.ERROR, Reason.TASK_INVALID, problem)
+            reason = Reason.TASK_GROUP_INVALID if group_problem else Reason.TASK_INVALID
+            status = self._failed(ctx, framework, agent.agent_id, task, TaskState.ERROR, reason, problem)
             ctx.send(framework.address, Update(framework.framework_id, status))
         if started:
             run = RunTasks(self.term.number, framework.framework_id, framework.info, role, tuple(started))

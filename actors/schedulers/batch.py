@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S, Framework
 from mesos_actor.actors.schedulers.batch_state import BatchState
+from mesos_actor.actors.schedulers.sidecars import is_sidecar, launches
 from mesos_actor.actors.schedulers.specs import BatchSpec
 from mesos_actor.actors.schedulers.task_shape import SPREAD, duration_ms
 from mesos_actor.protocol.errors import InvalidInput
@@ -101,13 +102,15 @@ class Batch(Framework):
             tasks = self.state.place(offer, shares)
             self._keep()
             if tasks:
-                self.accept(offer, tasks, refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
+                self.accept(offer, operations=launches(tasks), refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
                 self.on_launched(tasks, offer)
             else:
                 self.decline(offer, why=self.state.refusal(offer))
         self._go_on()
 
     def on_update(self, status: Status) -> None:
+        if is_sidecar(status.task_id):
+            return
         known = self.state.note(status)
         self._keep()
         if known:

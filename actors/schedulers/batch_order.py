@@ -85,7 +85,7 @@ class Group:
         where = f"task ({spec.name})"
         self.spec = spec
         self.command: Command = spec.to_command()
-        self.resources: Resources = spec.resources(where)
+        self.resources: Resources = spec.total_resources(where)
         self.constraints: tuple[Constraint, ...] = spec.parsed_constraints(where)
         self.grace_ms = duration_ms(spec.kill_grace, where)
         self.limits = spec.task_limits(where)

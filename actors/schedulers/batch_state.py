@@ -207,7 +207,7 @@ class BatchState(BatchOrder):
             max_completion_ms=group.limit_ms,
             limits=group.limits,
         )
-        return group.spec.with_checks(task)
+        return group.spec.with_sidecars(group.spec.with_checks(task))
 
     @staticmethod
     def _task_id(instance: tuple[str, int], attempt: int) -> TaskId:

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 import msgspec
 
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping, Volume
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, GroupVolume, PortMapping, Volume
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.container import container_error
 from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS
@@ -122,3 +122,12 @@ def parse_volume(text: str, where: str) -> Volume:
             "colon"
         )
     return Volume(parts[0], parts[1], _MODES[mode])
+
+
+def parse_group_volume(text: str) -> GroupVolume:
+    """Parse `NAME`, `NAME:PATH` or `NAME:PATH:ro`. Raises InvalidInput."""
+    parts = text.split(":")
+    mode = parts.pop() if len(parts) > 1 and parts[-1] in _MODES else "rw"
+    if len(parts) > 2:
+        raise InvalidInput(f"group_volumes: {shown(text)} is no volume; write NAME, NAME:PATH or NAME:PATH:ro")
+    return GroupVolume(parts[0], parts[-1], _MODES[mode])

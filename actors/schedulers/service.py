@@ -16,6 +16,7 @@ import msgspec
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.schedulers.service_copies import is_over
 from mesos_actor.actors.schedulers.service_state import ServiceState
+from mesos_actor.actors.schedulers.sidecars import is_sidecar, launches
 from mesos_actor.actors.schedulers.specs import ServiceSpec, service_spec
 from mesos_actor.actors.schedulers.task_shape import SPREAD, duration_ms
 from mesos_actor.protocol.errors import InvalidInput
@@ -76,13 +77,15 @@ class Service(Framework):
             tasks = self.state.place(offer, now_us, -(-missing // (len(offers) - number)) if spreads else missing)
             self._keep()
             if tasks:
-                self.accept(offer, tasks)
+                self.accept(offer, operations=launches(tasks))
                 self.on_launched(tasks, offer)
             else:
                 self.decline(offer, why=self.state.refusal(offer, now_us))
         self._go_on()
 
     def on_update(self, status: Status) -> None:
+        if is_sidecar(status.task_id):
+            return
         known = self.state.note(status, self._now_us())
         self._keep()
         if known:

@@ -11,6 +11,7 @@ from mesos_actor.actors.framework_parts.message_sizes import task_bytes
 from mesos_actor.actors.schedulers.batch_state import INDEX
 from mesos_actor.actors.schedulers.constraints import first_unmet
 from mesos_actor.actors.schedulers.placement import fill
+from mesos_actor.actors.schedulers.sidecars import MAX_GROUPS_PER_VERSION
 from mesos_actor.actors.schedulers.specs import ServiceSpec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.ids import TaskId
@@ -33,10 +34,11 @@ class Version:
         self.spec = spec
         self.shutdown_delay_ms = spec.shutdown_delay_ms(where)
         self.command = spec.to_command()
-        self.resources = spec.resources(where)
+        self.resources = spec.total_resources(where)
         self.constraints = spec.parsed_constraints(where)
         self.limits = spec.task_limits(where)
         self.checks = spec.checks(where)
+        self.sidecars = spec.sample_sidecars()
         self.grace_ms = duration_ms(spec.kill_grace, where)
 
     def runs_the_same_as(self, other: Version) -> bool:
@@ -46,7 +48,7 @@ class Version:
 
     def _of_the_task(self) -> tuple[Any, ...]:
         publish = self.spec.container.publish if self.spec.container is not None else ()
-        plain = (self.command, self.resources, self.constraints, self.limits, self.grace_ms)
+        plain = (self.command, self.resources, self.constraints, self.limits, self.grace_ms, self.sidecars)
         return (*plain, self.spec.ports, publish, self.checks, self.shutdown_delay_ms)
 
     def with_service_of(self, spec: ServiceSpec) -> ServiceSpec:
@@ -60,6 +62,7 @@ class Version:
     def fit(self, available: Resources, most: int, room_bytes: int) -> tuple[list[Resources], Resources, int]:
         """Return the resources of up to `most` tasks that fit in `available` and in `room_bytes` of a message, and the
         remainder of both."""
+        most = min(most, MAX_GROUPS_PER_VERSION) if self.sidecars else most
         if most <= 0:
             return [], available, room_bytes
         bundles, rest = fill(available, self.resources, self.spec.ports, most, self.spec.fixed_ports())
@@ -81,6 +84,7 @@ class Version:
             + len(self.spec.name)
             + (self.spec.ports + len(self.spec.fixed_ports())) * PORT_BYTES
         )
+        size += sum(task_bytes(one) + 2 * NUMBERS_BYTES for one in self.sidecars)
         return size + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
 
     def task(self, task_id: TaskId, index: int, resources: Resources) -> tuple[Task, tuple[int, ...]]:
@@ -99,4 +103,4 @@ class Version:
             kill_grace_ms=self.grace_ms,
             limits=self.limits,
         )
-        return self.spec.with_checks(task), ports
+        return self.spec.with_sidecars(self.spec.with_checks(task)), ports

@@ -17,6 +17,7 @@ from mesos_actor.actors.schedulers.container_table import ContainerTable
 from mesos_actor.actors.schedulers.dependencies import SAME_INDEX, Dependency, parse_dependency
 from mesos_actor.actors.schedulers.indexes import parse_indexes
 from mesos_actor.actors.schedulers.output_names import OF_EACH_GROUP, is_shared, pattern_error
+from mesos_actor.actors.schedulers.sidecars import GroupShape
 from mesos_actor.actors.schedulers.spec_checks import (
     MAX_INSTANCES,
     check_instances,
@@ -26,7 +27,7 @@ from mesos_actor.actors.schedulers.spec_checks import (
     check_text,
     nearest,
 )
-from mesos_actor.actors.schedulers.task_shape import Amount, Shape, duration_ms
+from mesos_actor.actors.schedulers.task_shape import Amount, duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_error
 from mesos_actor.protocol.messages.values import Command
@@ -42,7 +43,7 @@ MAX_GROUPS = 1_000
 """The most task groups a batch may have."""
 
 
-class TaskSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One group of a batch: `instances` copies, distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
 
     name: str
@@ -73,7 +74,7 @@ class TaskSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def check(self, where: str) -> None:
         # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.
-        Shape.check(self, where)
+        GroupShape.check(self, where)
         check_name(self.name, where)
         check_instances(self.instances, where)
         self.chosen(where)
@@ -242,7 +243,7 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             duration_ms(getattr(self, field), f"{where}.{field}")
 
 
-class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """N copies of one task, kept running."""
 
     of_the_service: ClassVar = (
@@ -286,7 +287,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return delay_ms
 
     def check(self, where: str = "service") -> None:
-        Shape.check(self, where)
+        GroupShape.check(self, where)
         check_name(self.name, where)
         check_instances(self.instances, where, least=0)
         check_role(self.role)

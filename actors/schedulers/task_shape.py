@@ -9,7 +9,7 @@ import msgspec
 from mesos_actor.actors.schedulers.carried_file import CarriedFile
 from mesos_actor.actors.schedulers.check_table import CheckTable, HealthCheckTable
 from mesos_actor.actors.schedulers.constraints import KEEPS_LIMITS, Constraint, parse_constraint
-from mesos_actor.actors.schedulers.container_table import ContainerTable
+from mesos_actor.actors.schedulers.container_table import ContainerTable, parse_group_volume
 from mesos_actor.actors.schedulers.durations import Amount as Amount
 from mesos_actor.actors.schedulers.durations import duration_ms as duration_ms
 from mesos_actor.actors.schedulers.placement import port_numbers
@@ -78,6 +78,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """A task that fails this check repeatedly is killed, which counts as its failure: `{http = "/health"}`."""
     readiness_check: CheckTable | None = None
     """A task is ready only while this check passes. A failure does not kill the task."""
+    group_volumes: tuple[str, ...] = ()
+    """Directories that a task and its sidecars share: `NAME` in the sandbox or, with an image, `NAME:PATH[:ro]`."""
 
     def resources(self, where: str) -> Resources:
         """The resources of one task, without its ports."""
@@ -102,12 +104,15 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         command = msgspec.structs.replace(command, env=env)
         return command if self.container is None else self.container.at(command, held), held
 
+    def sample_command(self) -> Command:
+        """Return the command with sample numbers in PORT0, PORT1, ..."""
+        samples = {f"PORT{number}": str(0xFFFF - number) for number in range(self.ports)}
+        return msgspec.structs.replace(self.to_command(), env=self.env | samples)
+
     def checks(self, where: str, command: Command | None = None) -> dict[str, Any]:
         """Return the checks by purpose, for a task's `command` or else for sample ports. Raises InvalidInput."""
         tables = {purpose: table for purpose in (HEALTH, READINESS) if (table := getattr(self, purpose)) is not None}
-        if tables and command is None:
-            samples = {f"PORT{number}": str(0xFFFF - number) for number in range(self.ports)}
-            command = msgspec.structs.replace(self.to_command(), env=self.env | samples)
+        command = command or self.sample_command()
         return {purpose: table.to_check(command, f"{where}.{purpose}") for purpose, table in tables.items()}
 
     def with_checks(self, task: Task) -> Task:
@@ -136,6 +141,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             container=None if self.container is None else self.container.to_spec("container"),
             rlimits=parse_rlimits(self.rlimits),
             output=parse_output(self.output),
+            group_volumes=tuple(map(parse_group_volume, self.group_volumes)),
         )
 
     def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:

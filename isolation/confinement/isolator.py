@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -42,6 +42,7 @@ from mesos_actor.isolation.images.store import MAX_IMAGE_BYTES, ImageStore
 from mesos_actor.isolation.images.unpack import Unpacked
 from mesos_actor.isolation.network.isolator import RESOLVER, Joined
 from mesos_actor.isolation.pipeline.command import CommandError, directory_of, owner_of
+from mesos_actor.isolation.pipeline.group_volumes import source_of
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
 from mesos_actor.isolation.pipeline.paths import directory_name
 from mesos_actor.protocol.errors import InvalidInput
@@ -155,7 +156,11 @@ class RootIsolator(BaseIsolator):
         plan = self._plan(launch, spec, user)
         plan = msgspec.structs.replace(
             plan,
-            volumes=plan.volumes + name_volumes(plan, self._own(launch.container_id)),
+            volumes=(
+                *plan.volumes,
+                *_group_volumes(launch, sandbox),
+                *name_volumes(plan, self._own(launch.container_id)),
+            ),
             root=root,
             overlay=overlay,
             sandbox=sandbox,
@@ -297,6 +302,12 @@ class RootIsolator(BaseIsolator):
                 Path(name).unlink(missing_ok=True)
 
         shutil.rmtree(path, onerror=again)
+
+
+def _group_volumes(launch: LaunchContainer, sandbox: str) -> Iterator[Volume]:
+    for volume in launch.command.group_volumes:
+        source, target = source_of(volume, launch, sandbox), str(Path(SANDBOX_INSIDE, volume.path))
+        yield Volume(source=source.name, within=str(source.parent), target=target, read_only=volume.read_only)
 
 
 def _environment(run: ImageRun, home: str) -> dict[str, str]:

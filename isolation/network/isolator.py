@@ -139,18 +139,21 @@ class NetworkIsolator(BaseIsolator):
                 "end"
             )
         taken = {one.number for one in self._endpoints.values()}
-        number = free_number(self._plan.subnet, taken, self._last)
+        group = launch.group_container
+        shared = next((one.number for one in self._endpoints.values() if group and one.group_container == group), None)
+        number = shared or free_number(self._plan.subnet, taken, self._last)
         if number is None:
             raise NetworkError(
                 f"container_subnet: all addresses of {self._plan.subnet} are taken by {len(taken)} containers: start "
                 "the agent with a wider --container-subnet, or wait for one to end"
             )
-        self._last = number
+        self._last = self._last if shared else number
         endpoint = Endpoint(
             container_id=launch.container_id,
             number=number,
             subnet=self._plan.subnet,
             ports=spec.ports,
+            group_container=group,
             made_ns=max(time.time_ns(), 1 + max((one.made_ns for one in self._endpoints.values()), default=0)),
         )
         self._records.write(endpoint.container_id, endpoint)
@@ -163,7 +166,8 @@ class NetworkIsolator(BaseIsolator):
             self._sweep(endpoint)
             self._host.remove_link(plan.bridge)
             self._lay_bridge(plan, [one.number for one in self._endpoints.values() if one is not endpoint])
-        self._host.attach(plan, endpoint.number)
+        if not self._is_shared(endpoint):
+            self._host.attach(plan, endpoint.number)
         self._has_rules = True  # even on failure: a command that timed out may have applied them
         self._host.apply(plan.rules(self._endpoints.values()))
         text = resolver(self._host.text(RESOLVER), self._host.text(UPSTREAM))
@@ -172,6 +176,9 @@ class NetworkIsolator(BaseIsolator):
             self._resolvers[endpoint.container_id] = path
         else:
             self._note("no_nameserver", container=endpoint.container_id, text=f"{RESOLVER} names none that it reaches")
+
+    def _is_shared(self, endpoint: Endpoint) -> bool:
+        return any(one.number == endpoint.number and one is not endpoint for one in self._endpoints.values())
 
     def _lay_bridge(self, plan: Plan, numbers: Sequence[int]) -> None:
         """Create the bridge and connect the veth links of `numbers` that still exist."""
@@ -211,7 +218,8 @@ class NetworkIsolator(BaseIsolator):
         elif not rest and self._has_rules:
             self._host.apply(plan.no_rules())
             self._has_rules = False
-        self._host.detach(plan, endpoint.number)
+        if not self._is_shared(endpoint):
+            self._host.detach(plan, endpoint.number)
         if not rest:
             self._host.remove_link(plan.bridge)
         self._records.remove(container_id)

@@ -17,6 +17,7 @@ from typing import Any
 from mesos_actor.isolation.pipeline.command import CommandError, Owner, argv_of, directory_of, environment_of, owner_of
 from mesos_actor.isolation.pipeline.fetch import fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
+from mesos_actor.isolation.pipeline.group_volumes import make_group_volumes
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.rlimits import limits_of
@@ -85,6 +86,11 @@ class Preparation:
 
     def contribution(self, launch: LaunchContainer, sandbox: Sandbox) -> Contribution:
         """Prepare the isolators and return their merged contribution. Raises NotPrepared after rolling back."""
+        if launch.command.group_volumes:
+            try:
+                make_group_volumes(launch, sandbox.path)
+            except (InvalidInput, OSError) as error:
+                raise NotPrepared("sandbox", f"group_volumes: {error}") from None
         try:
             return self._isolation.prepare(launch, sandbox.path)
         except IsolatorError as error:

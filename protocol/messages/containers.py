@@ -29,6 +29,9 @@ class LaunchContainer(Message, frozen=True):
     """True: give the process a key to this agent's mailbox, as principal `executor:<container id>`."""
     limits: TaskLimits = NO_LIMITS
     """A limit that cannot be applied fails the launch."""
+    group_container: ContainerId = ContainerId("")
+    """The container of the first task of this task's group. Containers with the same value share their group volumes
+    and, on network `bridge`, their network namespace."""
 
 
 class UpdateContainer(Message, frozen=True):

@@ -66,6 +66,7 @@ class TaskRecord(Record, frozen=True):
     container_id: ContainerId
     """Where it runs: its own container, or its executor's."""
     launched_us: int = 0
+    group_container: ContainerId = ContainerId("")
 
 
 class ExecutorRecord(Record, frozen=True):
@@ -77,6 +78,8 @@ class ExecutorRecord(Record, frozen=True):
     container_id: ContainerId
     boot_id: str = ""
     """The host's boot id at the launch."""
+    must_stop: bool = False
+    """Its shutdown was requested."""
 
 
 class StreamRecord(Record, frozen=True):
@@ -100,3 +103,7 @@ class StreamRecord(Record, frozen=True):
     """The whole task, once it has ended."""
     healthy: bool | None = None
     checks: CheckState | None = None
+    kill_grace_ms: int | None = None
+    """The grace period of the kill that led to KILLING."""
+    sidecar_failure: str = ""
+    """Why the task, which is being killed, will end as FAILED."""

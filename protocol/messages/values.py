@@ -63,6 +63,17 @@ class Volume(Value, frozen=True):
     read_only: bool = False
 
 
+class GroupVolume(Value, frozen=True):
+    """A directory, empty at first, that tasks of one group share. (Mesos: Volume, SourceType SANDBOX_PATH of PARENT)"""
+
+    name: Id[str]
+    """Tasks that use the same name get the same directory."""
+    path: Id[str]
+    """Where the task sees it: a file name in its sandbox or, with an image, any path."""
+    read_only: bool = False
+    """Needs an image."""
+
+
 class PortMapping(Value, frozen=True):
     """A host port that is forwarded to a container. (Mesos: NetworkInfo.PortMapping)"""
 
@@ -145,6 +156,12 @@ class Command(Value, frozen=True):
     terminal: bool = False
     """The standard streams are a pseudo-terminal, to which clients can attach. All output goes to the file `stdout`.
     Excludes `input`. (Mesos: ContainerInfo.tty_info)"""
+    group_volumes: Few[GroupVolume] = ()
+
+    @property
+    def image(self) -> str:
+        """The container's image; empty if there is none."""
+        return "" if self.container is None else self.container.image
 
 
 class HugePages(Value, frozen=True):
@@ -238,6 +255,9 @@ class Task(Value, frozen=True):
     """Sets `Status.healthy`, and never kills. (Mesos: none)"""
     check: Check | None = None
     """A general check, which only sets `Status.check_status`."""
+    sidecar: bool = False
+    """The task only serves its group, and is killed after the group's last other task has ended. If a sidecar fails,
+    the other tasks end as FAILED. (Mesos: none)"""
 
     @property
     def has_checks(self) -> bool:
@@ -337,6 +357,8 @@ class Status(Value, frozen=True):
     check_status: CheckStatus | None = None
     changed_check: Id[str] = ""
     """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
+    group_executor: Id[ExecutorId] = ExecutorId("")
+    """As in Task; set by the agent."""
 
     @property
     def is_killed_as_unhealthy(self) -> bool:
@@ -398,7 +420,8 @@ class Condition(Value, frozen=True):
 
 
 CHECKS_CAPABILITY = "checks"
-AGENT_CAPABILITIES = (CHECKS_CAPABILITY,)
+GROUPS_CAPABILITY = "task_groups"
+AGENT_CAPABILITIES = (CHECKS_CAPABILITY, GROUPS_CAPABILITY)
 
 
 class AgentInfo(Value, frozen=True):

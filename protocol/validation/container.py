@@ -64,9 +64,14 @@ def _volume_error(volume: Volume) -> str | None:
             return f"volume: '{field}' has more than {MAX_PATH_BYTES} bytes"
         if not path.startswith("/") or "\0" in path or ".." in path.split("/"):
             return f"volume: '{field}' must be an absolute path without '..', not {path!r}"
-    inside = _plain(volume.container_path)
+    return mount_point_error(volume.container_path)
+
+
+def mount_point_error(path: str) -> str | None:
+    """Return an error if a volume at this absolute path would hide the container's own mounts, or None."""
+    inside = _plain(path)
     if inside == "/" or any(inside == own or inside.startswith(own + "/") for own in OURS):
-        return f"volume: 'container_path' {volume.container_path!r} is the container's own; choose another place"
+        return f"volume: 'container_path' {path!r} is the container's own; choose another place"
     return None
 
 

@@ -104,6 +104,8 @@ def task_error(
             f"Task's 'labels' ({shown(next(iter(task.labels)))} ...) have {size} bytes together; at most"
             f" {MAX_LABELS_BYTES} are accepted: put long texts into 'data' or files"
         )
+    if not task.group and (task.sidecar or (task.command is not None and task.command.group_volumes)):
+        return "Task has 'sidecar' or 'group_volumes' set, but no 'group'; launch it in a task group"
     if task.has_checks and (problem := checks_error(task)):
         return problem
     if valid is None or task.resources != valid.resources or task.limits != valid.limits:
@@ -132,6 +134,8 @@ def executor_error(executor: ExecutorInfo) -> str | None:
     """Why this executor cannot run on any agent."""
     if problem := running_executor_error(executor):
         return problem
+    if executor.command.group_volumes:
+        return "Executor's command has 'group_volumes', which are for the tasks of a group; leave them out"
     if problem := limits_error(executor.limits, executor.resources):
         return f"Executor uses invalid limits: {problem}"
     if len(executor.data) + _command_bytes(executor.command) + carried_bytes(executor.command) > MAX_EXECUTOR_BYTES:

@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 
 from mesos_actor.protocol.ids import TaskId
-from mesos_actor.protocol.messages.values import AgentInfo, Task
+from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS
+from mesos_actor.protocol.messages.values import GROUPS_CAPABILITY, AgentInfo, Command, GroupVolume, Task
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.checks import unsupported_error
+from mesos_actor.protocol.validation.container import DOCKER, mount_point_error
 from mesos_actor.protocol.validation.rules import fits, task_error
 
 MAX_GROUP_TASKS = 100
 """A group is validated and launched in one turn of the master."""
+MAX_GROUP_VOLUMES = 16
 TOO_LARGE = f"A task group has at most {MAX_GROUP_TASKS} tasks"
 MIXED = "A task group needs a Launch of its own, in which all tasks have the same 'group'"
 
@@ -22,8 +26,10 @@ def group_error(
     """Return why the group cannot be launched on `offered`. `live` and `unreachable` are the framework's tasks."""
     if len(tasks) > MAX_GROUP_TASKS:
         return TOO_LARGE
-    if not agent.http_port:  # older agents would ignore Task.group, and none of them reports an HTTP port
-        return f"Agent {agent.hostname} does not run task groups; start it with --http on"
+    if GROUPS_CAPABILITY not in agent.capabilities:
+        return f"Agent {agent.hostname} is of a release without task groups; upgrade it"
+    if all(task.sidecar for task in tasks):
+        return "All tasks of the group have 'sidecar' set; add the task that they serve"
     seen = set()
     for task in tasks:
         if task.group != tasks[0].group:
@@ -37,4 +43,33 @@ def group_error(
             offered, problem = fits(task, {}, offered)
         if problem is not None:
             return f"Task '{task.task_id}' is invalid: {problem}"
+    return sharing_error([task.command for task in tasks if task.command is not None])
+
+
+def sharing_error(commands: Sequence[Command]) -> str | None:
+    """Return why the commands of a group cannot share their network and their group volumes, or None."""
+    if sum(one.container is not None and one.container.network == "own" for one in commands) > 1:
+        return "The tasks of a group cannot share the network 'own'; use 'bridge' or 'host'"
+    first = commands[0]
+    for command in commands:
+        volumes, container = command.group_volumes, command.container
+        if container is not None and container.type == DOCKER and (volumes or container.network == "bridge"):
+            return "A container of type 'docker' shares no network or volume with its group; use the type 'linux'"
+        if len(volumes) > MAX_GROUP_VOLUMES or len({volume.path for volume in volumes}) < len(volumes):
+            return f"A task may have at most {MAX_GROUP_VOLUMES} 'group_volumes', each with a path of its own"
+        for volume in volumes:
+            if problem := _volume_error(volume, bool(command.image)):
+                return f"Group volume {shown(volume.name)} at {shown(volume.path)}: {problem}"
+        if volumes and not command.image and (first.image or command.user != first.user):
+            return "A task with 'group_volumes' needs an image if its group's first task has an image or another user"
     return None
+
+
+def _volume_error(volume: GroupVolume, has_image: bool) -> str | None:
+    if not all(0 < len(text) <= MAX_NAME_CHARS and text.isprintable() for text in (volume.name, volume.path)):
+        return f"name and path must have 1 to {MAX_NAME_CHARS} printable characters"
+    if {"", ".", ".."} & set(volume.path.removeprefix("/").split("/")):
+        return "write the path without '.', '..' and empty parts"
+    if not has_image and (volume.read_only or "/" in volume.path):
+        return "without an image, the path must be a file name in the sandbox, and the volume must be writable"
+    return mount_point_error(volume.path) if volume.path.startswith("/") else None

@@ -70,7 +70,7 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
             # Match by sender, because a hostile client may name any framework.
             mine = self._senders.get(event.sender)
             if mine is not None and isinstance(mine.framework, Batch):
-                for task in [task for launch in message.operations for task in launch.tasks]:
+                for task in [task for launch in message.operations for task in launch.tasks if not task.sidecar]:
                     self._launched(mine, task)
 
     def _told(self, key: TaskKey, state: TaskState) -> None:

@@ -14,7 +14,7 @@ from mesos_actor.simulation.world.trace import Event
 
 class GroupsShareTheirFate(ClusterInvariant):
     """A group reaches its agent whole. Once the agent has reported a member's failure, it is ending all the others.
-    The default executor ends only after a whole group."""
+    Sidecars are ended after the last other task. The default executor ends only after a whole group."""
 
     name = "groups-share-their-fate"
     looks_at = (Accept, RunTasks, Update, ExecutorLost)
@@ -37,15 +37,19 @@ class GroupsShareTheirFate(ClusterInvariant):
             self._judge_executor(message)
         elif isinstance(message, Update) and self._members:
             status = message.status
-            if status.update_id and status.state in (TaskState.FAILED, TaskState.KILLED):
+            if status.update_id and status.state in (TaskState.FAILED, TaskState.KILLED, TaskState.FINISHED):
                 self._judge_others(message.framework_id, status)
 
     def _judge_others(self, framework_id: FrameworkId, ended: Status) -> None:
         for agent in (one for one in self.sim.agents if one.up):
-            for task_id in self._members.get((framework_id, ended.task_id), ()):
-                run = agent.actor.workload.run(framework_id, task_id)
-                if run is not None and run.stream.state in (TaskState.STAGING, TaskState.RUNNING):
-                    self.fail(f"{task_id} is {run.stream.state} although {ended.task_id} of its group is {ended.state}")
+            members = self._members.get((framework_id, ended.task_id), ())
+            runs = (agent.actor.workload.run(framework_id, task_id) for task_id in members)
+            live = [run for run in runs if run is not None and not run.stream.terminal]
+            only_sidecars = all(run.task.sidecar for run in live)
+            for run in live:
+                must_end = only_sidecars if run.task.sidecar else ended.state is not TaskState.FINISHED
+                if must_end and run.stream.state is not TaskState.KILLING:
+                    self.fail(f"{run.task.task_id} goes on although {ended.task_id} of its group is {ended.state}")
 
     def _judge_executor(self, lost: ExecutorLost) -> None:
         for agent in (one for one in self.sim.agents if one.agent_id == lost.agent_id):

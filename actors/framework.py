@@ -28,12 +28,14 @@ from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
 from mesos_actor.protocol.messages.values import (
+    DEFAULT_KILL_GRACE_MS,
     NO_LIMITS,
     Command,
     ContainerSpec,
     Demand,
     ExecutorInfo,
     FrameworkInfo,
+    GroupVolume,
     Launch,
     Offer,
     OutputLimit,
@@ -70,6 +72,8 @@ class SchedulingActions(Protocol):
     def revive(self, roles: Sequence[Role]) -> None: ...
     def suppress(self, roles: Sequence[Role]) -> None: ...
     def kill(self, task_id: TaskId, agent_id: AgentId, grace_ms: int, operation_id: OperationId) -> None: ...
+    def signal(self, status: Status, number: int, operation_id: OperationId) -> None: ...
+    def shutdown(self, agent_id: AgentId, executor_id: ExecutorId) -> None: ...
     def acknowledge(self, status: Status) -> None: ...
     def reconcile(self, tasks: Mapping[TaskId, AgentId] | None) -> None: ...
     def message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes, direct: bool) -> None: ...
@@ -237,6 +241,17 @@ class Framework(Callbacks):
         known = tasks if isinstance(tasks, Mapping) else dict.fromkeys(tasks, "")
         self._driving().reconcile({TaskId(task): AgentId(agent) for task, agent in known.items()})
 
+    def send_signal(self, status: Status, number: int, operation_id: str) -> None:
+        """Signal the command of the task in `status`, at most once, through its agent. `on_operation` gets the result.
+
+        Raises LocalError for a task of a custom executor, an id that is empty or in use, or if no master is connected.
+        """
+        self._driving().signal(status, int(number), OperationId(operation_id))
+
+    def shut_down_executor(self, agent_id: str, executor_id: str) -> None:
+        """Ask a custom executor to end its tasks and exit, at most once. It is killed after its `shutdown_grace_ms`."""
+        self._driving().shutdown(AgentId(agent_id), ExecutorId(executor_id))
+
     def message(self, agent_id: str, executor_id: str, data: bytes, direct: bool = False) -> None:
         """Send bytes to a custom executor, at most once. `direct` bypasses the master, for bulk data; the executor's
         agent must then be reachable from here."""
@@ -324,6 +339,10 @@ def command_task(
     health_check: Check | None = None,
     readiness_check: Check | None = None,
     check: Check | None = None,
+    kill_grace_s: float = DEFAULT_KILL_GRACE_MS / 1_000,
+    group: str = "",
+    sidecar: bool = False,
+    group_volumes: Iterable[GroupVolume] = (),
 ) -> Task:
     """A task that runs a command. A list is the argument vector, and a string runs through `/bin/sh -c`. An empty
     command with a container image runs the image's default program."""
@@ -340,6 +359,7 @@ def command_task(
             container=container,
             rlimits=tuple(rlimits),
             output=output,
+            group_volumes=tuple(group_volumes),
         ),
         name=name or task_id,
         labels=dict(labels or {}),
@@ -348,6 +368,9 @@ def command_task(
         health_check=health_check,
         readiness_check=readiness_check,
         check=check,
+        kill_grace_ms=_ms("kill_grace_s", kill_grace_s),
+        group=group,
+        sidecar=sidecar,
     )
 
 

@@ -9,7 +9,7 @@ import msgspec
 
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 

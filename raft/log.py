@@ -20,7 +20,7 @@ from typing import overload
 import msgspec
 
 from mesos_actor.protocol.errors import InternalError, LocalError, StorageError
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.segment import (
     MAX_COMMAND_BYTES,

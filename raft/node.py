@@ -18,6 +18,7 @@ from mesos_actor.protocol.ids import Address, ClusterId, Node, OperationId, Prin
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.raft import (
     Appended,
     AppendEntries,
@@ -40,7 +41,6 @@ from mesos_actor.protocol.messages.registry import (
     Propose,
 )
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.protocol.messages.values import Location
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send

@@ -9,7 +9,7 @@ import msgspec
 
 from mesos_actor.protocol.errors import ConfigError, StorageError
 from mesos_actor.protocol.location import copied, known
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.log import Identity, Journal, read_identity, write_identity
 from mesos_actor.raft.segment import HEADER_BYTES, segment_sequences

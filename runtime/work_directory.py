@@ -13,8 +13,8 @@ from pathlib import Path
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.location import copied
 from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.records import AgentIdentityRecord
-from mesos_actor.protocol.messages.values import Location
 from mesos_actor.runtime.store import is_unused
 
 STORE_FILE = "state.sqlite3"

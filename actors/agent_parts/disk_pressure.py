@@ -81,7 +81,7 @@ class DiskPressure:
         if self._collected or self._ending:
             self._ending = ContainerId("")
             self._collecting = True
-            keep = tuple(self._workload.containers)
+            keep = self._workload.sandboxes_in_use()
             ctx.send_at_once(SANDBOX, CollectGarbage(0, keep, self.space.free_bytes + self.space.missing_bytes))
         elif ctx.now_us >= self._not_before_us and self._workload.containers:
             self._measuring = True

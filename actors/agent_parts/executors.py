@@ -222,7 +222,7 @@ class Executors:
             self.shut_down(ctx, executor)
 
     def cut_off(self, ctx: Context, principal: Principal, claimed: ContainerId) -> bool:
-        """Disconnect and kill the executor with this principal if `claimed` is not its container. Returns whether so."""
+        """Return whether `principal` is an executor that claims another's container. If so, disconnect and kill it."""
         kind, _, own = principal.partition(":")
         if kind != "executor" or own == claimed:
             return False

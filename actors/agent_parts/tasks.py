@@ -106,7 +106,7 @@ class Tasks:
             elif not self._keeps_limits and _has_limits(task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
             elif task.command is not None:
-                self._launch(ctx, framework, message.role, task)
+                self._launch(ctx, framework, message.role, task, message.tasks[0].task_id)
             else:
                 self._assign(ctx, framework, message.role, task, for_executors)
         if framework.groups:
@@ -131,8 +131,8 @@ class Tasks:
         ctx.persist(framework.record_key, framework.record())
         return framework
 
-    def _launch(self, ctx: Context, framework: HostedFramework, role: Role, task: Task) -> None:
-        """Launch a command task in its own container."""
+    def _launch(self, ctx: Context, framework: HostedFramework, role: Role, task: Task, first: TaskId) -> None:
+        """Launch a command task in its own container. `first` is the first task of its group, if it has one."""
         assert task.command is not None
         name = run_id(task.task_id, ctx.rng.getrandbits(48))
         framework_id = framework.framework_id
@@ -142,7 +142,7 @@ class Tasks:
         self._workload.add_run(framework, run)
         self._workload.containers[name] = run
         if task.group:
-            run.group_container = next(iter(framework.groups[task.group].values())).group_container or name
+            run.group_container = framework.runs.get(first, run).container_id
         ctx.persist(run.record_key, run.record())
         command = as_user(task.command, framework.info)
         agent_id = self._registration.identity.agent_id

@@ -29,6 +29,7 @@ from mesos_actor.protocol.ids import Address, Node, OperationId, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.exec_sessions import SignalContainer
 from mesos_actor.protocol.messages.records import SubscriptionRecord, UserRecord
 from mesos_actor.protocol.messages.scheduler import (
     ASK_ELSEWHERE,
@@ -91,6 +92,7 @@ class FrameworkActor(CallbackActor):
         self.revive, self.suppress = self.roles.revive, self.roles.suppress
         self.request_demand = self.roles.request_demand
         self.kill, self.acknowledge, self.reconcile = self.known.kill, self.known.acknowledge, self.known.reconcile
+        self.signal, self.shutdown = self.requests.signal, self.requests.shutdown
         self.read_file, self.write_file = self.requests.read_file, self.requests.write_file
         self.message, self.query, self.answer = self.requests.message, self.requests.query, self.requests.answer
 
@@ -221,6 +223,9 @@ class FrameworkActor(CallbackActor):
         if self.requests.is_reading(sender, message.operation_id):
             del self.requests.reads[message.operation_id]
             self.call(ctx, "on_file", FileData(message.operation_id, 0, 0, error=message.text))
+        elif message.about == SignalContainer.__name__:
+            result = OperationResult(message.operation_id, False, message.reason, message.text)
+            self.requests.finish_signal(ctx, sender, result)
         elif not self._is_asked(sender):
             ctx.warn("stale_sender", sender=sender, kind="Refused", reason=message.reason)
         elif message.reason in ASK_ELSEWHERE:

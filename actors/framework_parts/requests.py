@@ -15,7 +15,14 @@ from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.containers import FileData, ReadFile, WriteFile
-from mesos_actor.protocol.messages.scheduler import Instruction, InstructionDone, OperationResult, ToExecutor
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, SignalContainer
+from mesos_actor.protocol.messages.scheduler import (
+    Instruction,
+    InstructionDone,
+    OperationResult,
+    StopExecutor,
+    ToExecutor,
+)
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.senders import Sender
 
@@ -40,6 +47,8 @@ class Requests:
         #: Agent -> its process, as learned from offers.
         self.agents: dict[AgentId, Node] = {}
         self._reads_asked = 0
+        #: Pending operation that is a signal -> the agent's process.
+        self._signals: dict[OperationId, Node] = {}
 
     def expect(self, *operation_ids: OperationId) -> None:
         """Register operation ids that need an `on_operation` callback, all or none. Empty ids are skipped."""
@@ -97,6 +106,40 @@ class Requests:
         else:
             self.link.tell(message)
 
+    def shutdown(self, agent_id: AgentId, executor_id: ExecutorId) -> None:
+        self.link.going_on()
+        message = StopExecutor(self.link.framework_id, agent_id, executor_id)
+        encoded("shut_down_executor", message)
+        self.link.tell(message)
+
+    def signal(self, status: Status, number: int, operation_id: OperationId) -> None:
+        self.link.going_on()
+        if status.executor_id:
+            raise LocalError(f"send_signal: executor {status.executor_id!r} runs the task; send it a message instead")
+        if not operation_id:
+            raise LocalError("send_signal: operation_id is empty; give each signal its own")
+        message = SignalContainer(operation_id, status.container_id, number)
+        encoded("send_signal", message)
+        if (node := self.agents.get(status.agent_id)) is None:
+            text = f"no offer told where agent {status.agent_id!r} is"
+            self.defer("on_operation", OperationResult(operation_id, False, "unknown-agent", text))
+            return
+        self.expect(operation_id)
+        self._signals[operation_id] = node
+        self.link.ctx.send(address(node, "agent"), message)
+
+    @handles(ExecResult, sender=Sender.ASKED)
+    def on_signalled(self, ctx: Context, sender: Address, message: ExecResult) -> None:
+        error = message.error
+        self.finish_signal(ctx, sender, OperationResult(message.operation_id, not error, error and "failed", error))
+
+    def finish_signal(self, ctx: Context, sender: Address, result: OperationResult) -> None:
+        """Report the result of a pending signal, if `sender` is the agent that was asked."""
+        if self._signals.get(result.operation_id) == node_of(sender):
+            del self._signals[result.operation_id]
+            if self.operations.pop(result.operation_id, None) is not None:
+                self.link.call(ctx, "on_operation", result)
+
     def query(self, what: str, match: Mapping[str, str], operation_id: OperationId) -> None:
         self.link.going_on()
         question = Query(operation_id, what, dict(match))
@@ -124,6 +167,7 @@ class Requests:
         late = [i for i, asked_us in self.operations.items() if asked_us + ANSWER_LIMIT_US <= ctx.now_us]
         for operation_id in late:
             del self.operations[operation_id]
+        self._signals = {i: node for i, node in self._signals.items() if i in self.operations}
         text = f"the master did not answer within {ANSWER_LIMIT_US // SECOND_US} s"
         for operation_id in late:
             if not self.link.call(ctx, "on_operation", OperationResult(operation_id, False, "unknown", text)):

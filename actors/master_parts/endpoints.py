@@ -48,7 +48,7 @@ def candidates(
 
 def is_ready(cluster: ClusterState, task: TaskEntry) -> bool:
     """Whether clients may use the task. A task of a disconnected agent counts: tasks outlive an agent's restart."""
-    if task.state is not TaskState.RUNNING or task.healthy is False:
+    if task.state is not TaskState.RUNNING or task.healthy is False or task.summary.sidecar:
         return False
     return (task.framework_id, task.task_id) not in cluster.agents[task.agent_id].kills
 

@@ -30,8 +30,9 @@ def with_local_files(spec: Any) -> Any:
     if not isinstance(spec, Mapping):
         return spec
     done = dict(spec)
-    if isinstance(groups := done.get("task"), list):
-        done["task"] = [with_local_files(group) for group in groups]
+    for key in ("task", "sidecar"):
+        if isinstance(tables := done.get(key), list):
+            done[key] = [with_local_files(table) for table in tables]
     for stream in ("stdout", "stderr"):
         if isinstance(pattern := done.get(stream), str) and pattern and not pattern.startswith("/"):
             done[stream] = f"{os.getcwd().replace('%', '%%')}/{pattern}"  # noqa: PTH109

@@ -28,7 +28,7 @@ from mesos_actor.protocol.errors import (
     StorageError,
 )
 from mesos_actor.protocol.ids import local, node_of
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line

@@ -9,7 +9,7 @@ import msgspec
 
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.validation.network import DEFAULT_SUBNET
 from mesos_actor.runtime.config_values import master_addresses

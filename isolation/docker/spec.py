@@ -104,6 +104,8 @@ def create_parameters(
     """Build the ContainerCreate body. `pids_limit`: the default process limit. `disk`: the device node of the sandbox's
     disk. Raises CommandError."""
     command, spec = launch.command, spec_of(launch.command)
+    if command.group_volumes or (launch.group_container and spec.network == "bridge"):
+        raise CommandError("container: Docker Engine shares no network or volume in a task group; use the type 'linux'")
     if problem := published_error(spec, launch.resources):
         raise CommandError(f"container: {problem}")
     env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}

@@ -5,10 +5,10 @@ from __future__ import annotations
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
 from mesos_actor.protocol.messages.base import Record
 from mesos_actor.protocol.messages.check_values import CheckState
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.values import (
     ExecutorInfo,
     FrameworkInfo,
-    Location,
     Status,
     Task,
     TaskReport,

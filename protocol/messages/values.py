@@ -383,23 +383,6 @@ class FrameworkInfo(Value, frozen=True):
     framework uses the native protocol and supports everything."""
 
 
-class Location(Value, frozen=True):
-    """The location of a work directory: identifiers of the machine (hashed) and of the directory. Empty: unknown."""
-
-    hardware: str = ""
-    """The id of the mainboard or virtual machine."""
-    instance: str = ""
-    """The cloud instance id."""
-    network: tuple[str, ...] = ()
-    """The id of each network card."""
-    system: str = ""
-    """The id of the installed system, /etc/machine-id. A copied disk has the same one."""
-    path: str = ""
-    inode: int = 0
-    file_system: str = ""
-    """The id of the file system: new file systems give their first directories the same inodes."""
-
-
 MAX_CONDITIONS = 16
 """Conditions kept per agent; further ones are dropped."""
 MAX_CONDITION_TEXT = 500
@@ -463,6 +446,7 @@ class TaskReport(Value, frozen=True):
     healthy: bool | None = None
     """The newest `Status.healthy` that was not None."""
     discovery: Discovery | None = None
+    sidecar: bool = False
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):
@@ -471,10 +455,11 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
     name: str = ""
     labels: Variables = {}
     discovery: Discovery | None = None
+    sidecar: bool = False
 
     @classmethod
     def of(cls, task: Task | TaskReport) -> TaskSummary:
-        return cls(task.name, task.labels, task.discovery)
+        return cls(task.name, task.labels, task.discovery, task.sidecar)
 
 
 class ExecutorReport(Value, frozen=True):

@@ -70,6 +70,8 @@ def _volume_error(volume: GroupVolume, has_image: bool) -> str | None:
         return f"name and path must have 1 to {MAX_NAME_CHARS} printable characters"
     if {"", ".", ".."} & set(volume.path.removeprefix("/").split("/")):
         return "write the path without '.', '..' and empty parts"
+    if volume.path.partition(".")[0] in ("stdin", "stdout", "stderr"):
+        return "that is a file of the task's standard streams; choose another path"
     if not has_image and (volume.read_only or "/" in volume.path):
         return "without an image, the path must be a file name in the sandbox, and the volume must be writable"
     return mount_point_error(volume.path) if volume.path.startswith("/") else None

@@ -15,7 +15,7 @@ from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.ids import AgentId, ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.simulation.cluster.executors import SimExecutors
 from mesos_actor.simulation.cluster.http_executor import PROGRAM, HttpExecutor
 from mesos_actor.simulation.world.containers import Fate, Run, Survivors

@@ -75,9 +75,10 @@ from mesos_actor.protocol.messages.executors import (
     RegisterExecutor,
     ShutdownYourself,
 )
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.records import AgentIdentityRecord, StreamRecord, TaskRecord
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor, Update
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Location, Status, Task
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Status, Task
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -1089,14 +1090,33 @@ def test_what_became_of_a_task_meanwhile_is_told(
     assert updates(again.tell(M1, registered())) == expected
 
 
-def test_a_kill_under_way_goes_on_after_a_restart(bench: Bench) -> None:
+@pytest.mark.parametrize(("asked_ms", "grace_ms"), [(-1, 3_000), (60_000, 60_000)])
+def test_a_kill_under_way_goes_on_after_a_restart(bench: Bench, asked_ms: int, grace_ms: int) -> None:
     container = start(bench, command("t"))
-    bench.tell(M1, kill("t"))
+    bench.tell(M1, kill("t", asked_ms))
 
     again = bench.restart()
 
     messages = again.port(ContainersRecovered((RecoveredContainer(container, True),)))
-    assert KillContainer(container, 3_000) in messages
+    assert KillContainer(container, grace_ms) in messages
+
+
+def test_an_executors_shutdown_goes_on_after_a_restart(bench: Bench) -> None:
+    container = with_executor(bench, custom("a"))
+    order = only(ShutdownYourself, bench.tell(M1, ShutdownExecutor(Term(3), F, ExecutorId("e"))))
+    again = bench.restart()
+    again.port(ContainersRecovered((RecoveredContainer(container, True),)))
+
+    assert again.tell(EXECUTOR, register_executor(container), f"executor:{container}")[-1] == order
+    assert f"shutdown:{container}" in again.timers
+
+
+def test_an_executor_that_claims_another_container_is_cut_off(bench: Bench) -> None:
+    container = with_executor(bench, custom("a"))
+    own = f"executor:{container}"
+
+    assert KillContainer(container, 0) in bench.tell(EXECUTOR, register_executor(ContainerId("other")), own)
+    assert bench.tell(EXECUTOR, news("a", TaskState.FINISHED, "1"), own) == []
 
 
 def test_a_time_limit_counts_on_over_a_restart(bench: Bench) -> None:

@@ -190,3 +190,16 @@ def test_what_is_wrong_about_a_service_is_told_in_one_line(shared: Cluster) -> N
         assert ended.status != 0, ended
         assert words in ended.err, ended
         assert len(ended.err.splitlines()) == 1, ended
+
+
+def test_a_copy_is_ready_once_its_sidecar_has_filled_their_volume(shared: Cluster) -> None:
+    sidecar = {"name": "fill", "shell": "touch out/page; exec sleep 86400", "mem": 16, "group_volumes": ["www:out"]}
+    check = {"command": ["test", "-e", "www/page"], "delay": 0, "interval": "500ms", "timeout": 0}
+    file = spec(shared, "pod", sidecar=[sidecar], group_volumes=["www"], readiness_check=check)
+
+    framework_id = shared.ok("service", "apply", "--wait", file).strip()
+
+    assert shared.task("pod.0.1")["healthy"] is True
+    assert [row["task_id"] for row in shared.rows("endpoints", service="pod")[1:]] == ["pod.0.1"]
+    shared.ok("service", "remove", "pod")
+    until(lambda: shared.framework(framework_id)["state"] == "removed", "the service is gone")

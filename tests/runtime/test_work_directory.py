@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.records import AgentIdentityRecord
-from mesos_actor.protocol.messages.values import Location
 from mesos_actor.runtime.work_directory import check_owner, forget_copied_launcher, location_of
 
 

@@ -15,6 +15,7 @@ MODULES = sorted(ISOLATION.rglob("*.py"))
 
 RESOLVERS = {"open_inside", "make_inside", "Tree", "open_at"}
 CALLERS = {
+    "pipeline/group_volumes.py": {"open_inside"},
     "disk/projects.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
     "pipeline/fetch_target.py": {"Tree", "open_inside"},  # files and archives of URIs
@@ -60,7 +61,8 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
-    "exec_sessions/target.open_network": "a process id in /proc",
+    "exec_sessions/target.open_network": "a number in /proc",
+    "pipeline/group_volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",
     "exec_sessions/target.plan": "a cgroup that the kernel named; a sandbox that is entered with the task's rights",
     "exec_sessions/target._namespaces": "a number in /proc",
     "exec_sessions/supervisor._join": "a number in /proc",

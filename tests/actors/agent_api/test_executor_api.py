@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.agent_api import executor_api
-from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.executors import IMPOSTOR, Executors
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.mesos.codec import write_protobuf
 from mesos_actor.protocol.messages.agent_api import HttpDrained
@@ -62,12 +62,13 @@ def impersonate() -> None:
     assert scene.as_executor("e", "SUBSCRIBE", "").status == 503
     stream = scene.as_executor("e", "SUBSCRIBE")
     scene.as_executor("other", "SUBSCRIBE")
+    assert scene.as_executor("other", "UPDATE", status=status("t", "TASK_FAILED")).status == 202
     for principal in (scene.principal_of("other"), "alice", "cluster", ""):
         assert scene.as_executor("e", "UPDATE", principal, status=status("t", "TASK_FAILED")).status == 403
         assert scene.as_executor("e", "MESSAGE", principal, data=b"x").status == 403
         assert scene.as_executor("e", "SUBSCRIBE", principal).status == 403
-    assert scene.as_executor("other", "UPDATE", status=status("t", "TASK_FAILED")).status == 202
-    assert (stream.is_open, scene.owner.statuses, scene.owner.received) == (True, [], [])
+    assert (stream.is_open, scene.owner.received) == (True, [])
+    assert [(one.task_id, one.message) for one in scene.owner.statuses] == [("u", IMPOSTOR.message)]
 
 
 def test_nobody_speaks_for_another_executor_or_its_tasks() -> None:

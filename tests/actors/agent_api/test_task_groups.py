@@ -7,12 +7,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.actors import agent
+from mesos_actor.actors.agent_parts import tasks as agent_tasks
 from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.actors.gateway_parts.task_groups import group_of
 from mesos_actor.actors.master_parts import launches
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import TaskId
-from mesos_actor.protocol.messages.values import Command, Task
+from mesos_actor.protocol.messages.values import Command, GroupVolume, PortMapping, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.simulation.build import cluster
@@ -78,8 +80,66 @@ def test_one_invalid_task_keeps_all_from_starting(change: dict[str, Any]) -> Non
     assert ends([first, replace(second, **change)]) == ["ERROR", "ERROR"]
 
 
-def test_too_large_a_group_and_an_agent_without_http_are_refused() -> None:
-    assert set(ends(group(*["true"] * 260)) + ends(group("true"), http_endpoint="")) == {"ERROR"}
+def test_too_large_a_group_and_an_older_agent_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert set(ends(group(*["true"] * 260))) == {"ERROR"}
+    monkeypatch.setattr(agent, "AGENT_CAPABILITIES", ())
+    assert ends(group("true")) == ["ERROR"]
+
+
+def with_sidecar(*commands: str) -> list[Task]:
+    *main, last = group(*commands)
+    return [*main, replace(last, sidecar=True)]
+
+
+@pytest.mark.parametrize("crash_after_events", [0, 9, 13])
+@pytest.mark.parametrize(
+    ("commands", "expected"),
+    [
+        (("true", "sleep 999"), ["FINISHED", "KILLED"]),
+        (("true", "sleep 999", "sleep 999"), ["FINISHED", "RUNNING", "RUNNING"]),
+        (("sleep 999", "true"), ["RUNNING", "FINISHED"]),
+        (("sleep 999", "false"), ["FAILED", "FAILED"]),
+    ],
+)
+def test_a_sidecar_ends_last_and_its_failure_is_the_groups(
+    commands: tuple[str, ...], expected: list[str], crash_after_events: int
+) -> None:
+    assert ends(with_sidecar(*commands), crash_after_events) == expected
+
+
+def test_planted_bug_a_sidecar_outlives_its_group(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(agent_tasks, "members_to_kill", lambda *_: [])
+
+    with pytest.raises(InvariantViolation, match="groups-share-their-fate"):
+        ends(with_sidecar("true", "sleep 999"))
+
+
+def test_the_sandbox_with_the_group_volumes_is_in_use_until_the_last_task_ends() -> None:
+    sim = cluster(1)
+    owner = sim.spawn(Owner(group("true", "sleep 999")))
+    sim.run(2)
+    sim.agents[0].crash()
+    sim.agents[0].start()
+    sim.run(2)
+
+    assert set(sim.agents[0].actor.workload.sandboxes_in_use()) == {one.container_id for one in owner.statuses}
+
+
+def test_the_executors_network_and_parent_volumes_are_given_to_the_tasks() -> None:
+    ports = {"name": "ports", "type": "RANGES", "ranges": {"range": [{"begin": 31000, "end": 31000}]}}
+    network = {"name": "mesos-bridge", "port_mappings": [{"host_port": 31000, "container_port": 80}]}
+    ids = {"executor_id": {"value": "e"}, "framework_id": {"value": "f"}}
+    executor = {"type": "DEFAULT", **ids, "resources": [ports], "container": {"network_infos": [network]}}
+    volume = {"container_path": "here", "source": {"sandbox_path": {"type": "PARENT", "path": "volumes/v"}}}
+    offer = Client().subscribe().offer
+    infos = [task_info(name, offer, "true") | {"container": {"volumes": [volume]}} for name in "ab"]
+
+    launch = group_of({"executor": executor, "task_group": {"tasks": infos}}, "f", None, "g")
+
+    commands = [task.command for task in launch.tasks if task.command]
+    networks = [(one.container.network, one.container.ports) for one in commands if one.container]
+    assert networks == [("bridge", (PortMapping(31000, 80),)), ("bridge", ())]
+    assert {one.group_volumes for one in commands} == {(GroupVolume("volumes/v", "here"),)}
 
 
 @pytest.mark.parametrize(
@@ -123,6 +183,7 @@ def shut_down(client: Client, executor_id: str) -> tuple[str, list[str]]:
 def test_the_default_executor_ends_after_its_last_task_and_shutdown_ends_every_kind_of_executor() -> None:
     client = launch_group("true", "sleep 999")
     assert ("TASK_FINISHED" in client.all("UPDATE", "state"), client.all("FAILURE")) == (True, [])
+    assert set(client.all("UPDATE", "executor_id")) == {"{'value': 'e'}"}
     custom = {"executor_id": {"value": "c"}, "command": {"value": "silent"}}
 
     assert shut_down(client, "e") == ("TASK_KILLED", ["{'value': 'e'}|0"])

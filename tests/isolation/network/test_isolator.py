@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.network.commands import NetworkError, NetworkHost, Ran, run_program
@@ -321,3 +322,17 @@ def test_programs_are_told_by_their_input_and_their_words_are_kept(tmp_path: Pat
     lazy = NetworkHost(lambda argv, told: Ran(0, "[]"), tmp_path)
     with pytest.raises(NetworkError, match="cannot set /proc/sys/net/ipv4"):
         lazy.make_bridge(Plan(KEY, "172.30.0.0/16"))
+
+
+def test_a_group_shares_one_namespace_until_its_last_container_is_gone(host: PretendedNetwork) -> None:
+    isolator = agent(host)
+    for name, group in ((A, A), (C, C), (B, A)):
+        isolator.prepare(replace(launch(name), group_container=group), "/sandbox")
+    first, second, other = (Path(one.namespace) for one in map(isolator.joined, (A, B, C)) if one)
+    assert first == second != other
+
+    restarted = agent(host)
+    restarted.cleanup(A)
+    assert first.exists()
+    restarted.cleanup(B)
+    assert (first.exists(), other.exists()) == (False, True)

@@ -28,6 +28,8 @@ CHANGEABLE = {
     "mem": "mem",
     "disk": "disk",
     "time_limit": "time_limit",
+    "kill_grace": "kill_grace",
+    "health_check": "health_cmd",
     "retries": "retries",
     "max_running": "max_running",
     "max_failures": "max_failures",
@@ -195,6 +197,10 @@ def one_command(
     ] = "",
     shell: Annotated[bool, typer.Option("--shell", help="CMD is one line for /bin/sh.")] = False,
     time_limit: Annotated[str, typer.Option(metavar="TIME", help="End a task after so long: 30s, 10m.")] = "0",
+    kill_grace: Annotated[str, typer.Option(metavar="TIME", help="From SIGTERM to SIGKILL when it is killed.")] = "3s",
+    health_cmd: Annotated[
+        str, typer.Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
+    ] = "",
     image: Annotated[
         str, typer.Option(help="Its root file system: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.")
     ] = "",
@@ -282,6 +288,8 @@ def one_command(
         "constraints": constraint or [],
         "placement": placement,
         "time_limit": time_limit,
+        "kill_grace": kill_grace,
+        **({"health_check": {"shell": health_cmd}} if health_cmd else {}),
         **({"container": container} if container else {}),
         **({} if items is None else {"each": items}),
         **({"indexes": indexes.split(",")} if indexes else {}),

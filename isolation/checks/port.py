@@ -6,6 +6,7 @@ than a probe does. A timeout counts only the planned waits, so a stalled agent f
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
 from typing import Protocol
@@ -65,12 +66,19 @@ class ChecksPort:
                 self._step([checks[message.purpose]])
 
     def _step(self, batch: list[Generator[int, None, None]]) -> None:
-        waits = [(check, next(check, None)) for check in batch]
+        waits = [(check, self._next_wait_ms(check)) for check in batch]
         now_ms = self._outlet.now_us() // 1_000
         for check, wait_ms in waits:
             if wait_ms is not None:
                 grid_ms = BATCH_MS if wait_ms >= BATCH_MS else 1
                 self._batch_at((now_ms + wait_ms + grid_ms // 2) // grid_ms * grid_ms, now_ms).append(check)
+
+    def _next_wait_ms(self, check: Generator[int, None, None]) -> int | None:
+        try:
+            return next(check, None)
+        except Exception:  # noqa: BLE001 - a bug in one check must not end the others of its batch
+            self._outlet.log("check_crashed", "error", traceback=traceback.format_exc())
+            return None
 
     def _batch_at(self, due_ms: int, now_ms: int) -> list[Generator[int, None, None]]:
         if due_ms not in self._batches:

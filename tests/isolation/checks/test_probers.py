@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import socket
 import ssl
 import subprocess
@@ -84,6 +85,7 @@ def test_an_http_probe_returns_the_final_status(response: bytes, code: int | Non
         assert probe(Check("http", port=port, path="/up"))[0] == code
 
 
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl to make a certificate")
 def test_an_https_probe_accepts_any_certificate(tmp_path: Path) -> None:
     line = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=other -keyout key -out certificate"
     subprocess.run(line.split(), cwd=tmp_path, check=True, capture_output=True)

@@ -29,7 +29,6 @@ CHANGEABLE = {
     "disk": "disk",
     "time_limit": "time_limit",
     "kill_grace": "kill_grace",
-    "health_check": "health_cmd",
     "retries": "retries",
     "max_running": "max_running",
     "max_failures": "max_failures",

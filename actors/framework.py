@@ -25,6 +25,7 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
 from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
 from mesos_actor.protocol.messages.values import (
     NO_LIMITS,
@@ -66,6 +67,7 @@ class SchedulingActions(Protocol):
         refuse_ms: int,
     ) -> None: ...
     def decline(self, offers: Sequence[Offer | OfferId], refuse_ms: int, why: str) -> None: ...
+    def answer_inverse_offer(self, agent_id: AgentId, accept: bool) -> None: ...
     def revive(self, roles: Sequence[Role]) -> None: ...
     def suppress(self, roles: Sequence[Role]) -> None: ...
     def kill(self, task_id: TaskId, agent_id: AgentId, grace_ms: int, operation_id: OperationId) -> None: ...
@@ -102,6 +104,9 @@ class Framework(Callbacks):
     labels: Mapping[str, str] = {}
     hostname: str = ""
     webui_url: str = ""
+    handles_drains: ClassVar[bool] = False
+    """True: the framework ends its own tasks and executors on a draining agent (see `on_inverse_offers`), and only a
+    forced drain kills them."""
     manual_acknowledge: ClassVar[bool] = False
     """True: `on_update` does not imply `acknowledge(status)`; until that is called the next update is held back."""
 
@@ -134,6 +139,10 @@ class Framework(Callbacks):
 
     def on_rescinded(self, offer_ids: Sequence[OfferId]) -> None:
         """These offers are no longer valid; tasks launched on them are dropped."""
+
+    def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
+        """Called with all agents that the framework is asked to vacate, whenever that list changes: those with planned
+        maintenance and, with `handles_drains`, those that are draining. The list is empty after a disconnection."""
 
     def on_update(self, status: Status) -> None:
         """Called with a status update. It is acknowledged once this returns and all data persisted here is on disk."""
@@ -202,6 +211,10 @@ class Framework(Callbacks):
         """Decline offers. The same resources of that agent are not offered again for `refuse_s`, unless `revive` is
         called. `why` is shown by `mesos-actor why`."""
         self._driving().decline(_as_offers(offers), _ms("refuse_s", refuse_s), why)
+
+    def answer_inverse_offer(self, offer: InverseOffer, accept: bool) -> None:
+        """Tell operators, at most once, whether the agent can be vacated in time; see `mesos-actor maintenance list`."""
+        self._driving().answer_inverse_offer(offer.agent_id, accept)
 
     def revive(self, roles: Iterable[str] = ()) -> None:
         """Clear filters and suppression to receive offers again, for these roles or for all."""
@@ -298,7 +311,7 @@ class Framework(Callbacks):
             failover_timeout_ms=round(self.failover_timeout_s * 1000),
             hostname=self.hostname,
             webui_url=self.webui_url,
-            labels=dict(self.labels),
+            labels=dict(self.labels) | ({HANDLES_DRAINS: "true"} if self.handles_drains else {}),
         )
 
     def _driving(self) -> SchedulingActions:

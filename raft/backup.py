@@ -24,17 +24,21 @@ import msgspec
 
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ClusterId, Term, agent_id, framework_id, role_error
+from mesos_actor.protocol.messages.events import EVENT_KINDS
 from mesos_actor.protocol.messages.raft import MAX_BACKUP_BYTES
 from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     AnyClusterRecord,
     ClusterRecord,
     ClusterRecords,
+    EventsRecord,
     FrameworkRecord,
+    MaintenanceRecord,
     MemberRecord,
     WeightRecord,
     key_of,
 )
+from mesos_actor.protocol.validation.hosts import check_maintenance
 from mesos_actor.raft.registry_state import MAX_WEIGHT_MILLI
 
 FORMAT = "mesos-actor registry"
@@ -165,6 +169,10 @@ def check(backup: Backup) -> None:
     for record in backup.records:
         if isinstance(record, WeightRecord):
             _check_weight(record)
+        elif isinstance(record, MaintenanceRecord):
+            check_maintenance(record.maintenance)
+        elif isinstance(record, EventsRecord) and record.topic not in EVENT_KINDS:
+            _refuse("topic", record.topic, f"is not one of {', '.join(EVENT_KINDS)}", _NEWER)
         elif isinstance(record, MemberRecord) and not (record.name and record.storage_id):
             _refuse("member", record.name, f"with disk {record.storage_id!r} is none", _DAMAGED)
 

@@ -32,6 +32,7 @@ from mesos_actor.protocol.messages.raft import (
     Vote,
 )
 from mesos_actor.protocol.messages.registry import (
+    FIRST_VERSION,
     Committed,
     Following,
     FoundCluster,
@@ -379,6 +380,9 @@ class RegistryPort:
         elif message.term != term:
             text = f"Proposed in term {message.term}, but it is term {term}"
             self._refuse(sender, message.operation_id, "stale-term", text)
+        elif FIRST_VERSION.get(type(message.command), 1) > replica.members.version:
+            text = f"{type(message.command).__name__} needs this release on every master: upgrade or start the others"
+            self._refuse(sender, message.operation_id, "invalid", text)
         elif replica.leadership.transferring or len(self._pending) >= MAX_PENDING:
             text = f"{len(self._pending)} proposals wait, or the lead is being given away; ask again"
             self._refuse(sender, message.operation_id, "full", text)

@@ -15,6 +15,7 @@ from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     AnyClusterRecord,
     ClusterRecord,
+    EventsRecord,
     FrameworkRecord,
     MemberRecord,
     WeightRecord,
@@ -25,10 +26,10 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.raft.accounts import Accounts, size_of
 
-VERSION = 2
+VERSION = 3
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
 may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
-unguessable, and each principal's frameworks are limited."""
+unguessable, and each principal's frameworks are limited. 3: cordons, maintenance and the event journal."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
@@ -210,4 +211,4 @@ def _age(name: AgentId | FrameworkId) -> tuple[int, str]:
 
 
 def _size(record: AnyClusterRecord | None) -> int:
-    return 0 if isinstance(record, ClusterRecord | MemberRecord) else size_of(record)
+    return 0 if isinstance(record, ClusterRecord | MemberRecord | EventsRecord) else size_of(record)

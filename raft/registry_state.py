@@ -12,23 +12,31 @@ from typing import Any
 
 import msgspec
 
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
 from mesos_actor.protocol.messages.bounds import MAX_OUTCOME_BYTES
+from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS
+from mesos_actor.protocol.messages.hosts import Maintenance
 from mesos_actor.protocol.messages.registry import (
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
     AnyClusterRecord,
+    AppendEvents,
     ClusterRecord,
     CollectRecords,
     Command,
+    EventsRecord,
     FoundCluster,
     FrameworkRecord,
+    MaintenanceRecord,
     MarkGone,
     MarkUnreachable,
     MemberRecord,
     RemoveFramework,
     ReplaceMember,
+    SetCordon,
+    SetMaintenance,
     SetWeight,
     UpdateAgent,
     UpdateFramework,
@@ -36,6 +44,7 @@ from mesos_actor.protocol.messages.registry import (
     key_of,
 )
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.validation.hosts import NOT_CORDONED, changed_maintenance, cordon_error
 from mesos_actor.raft.command_rules import info_error, ownership_error, size_error
 from mesos_actor.raft.registry_records import RegistryState
 
@@ -246,6 +255,48 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
     return Applied((changed,), tuple(state.forget_removed(by_bytes=False) for _ in range(surplus)))
 
 
+# -- hosts and events -----------------------------------------------------------------------------------------------
+
+
+def _set_cordon(state: RegistryState, _cluster: ClusterRecord, command: SetCordon) -> Applied | NotApplied:
+    record, cordon = _known_agent(state, command.agent_id), command.cordon
+    if isinstance(record, NotApplied):
+        return record
+    if cordon is None and record.cordon is None:
+        return NotApplied("invalid", NOT_CORDONED)
+    if cordon is not None:
+        if problem := cordon_error(cordon):
+            return NotApplied("invalid", problem)
+        if record.cordon is not None:
+            base = record.cordon if cordon.drain is None else cordon
+            cordon = msgspec.structs.replace(base, reason=cordon.reason or record.cordon.reason)
+    record = msgspec.structs.replace(record, cordon=cordon)
+    state.put(record)
+    return Applied((record,))
+
+
+def _set_maintenance(state: RegistryState, _cluster: ClusterRecord, command: SetMaintenance) -> Applied | NotApplied:
+    known = state.known(MaintenanceRecord, "")
+    before = known.maintenance if isinstance(known, MaintenanceRecord) else Maintenance()
+    try:
+        record = MaintenanceRecord(changed_maintenance(before, command.action, command.windows, command.machines))
+    except InvalidInput as error:
+        return NotApplied("invalid", str(error))
+    state.put(record)
+    return Applied((record,))
+
+
+def _append_events(state: RegistryState, _cluster: ClusterRecord, command: AppendEvents) -> Applied | NotApplied:
+    if command.topic not in EVENT_KINDS:
+        return NotApplied("invalid", f"topic {command.topic!r} is not one of {', '.join(EVENT_KINDS)}")
+    known = state.known(EventsRecord, command.topic)
+    before = known.events if isinstance(known, EventsRecord) else ()
+    new = (event for event in command.events if not before or event.position > before[-1].position)
+    record = EventsRecord(command.topic, (*before, *new)[-MAX_EVENTS:])
+    state.put(record)
+    return Applied((record,))
+
+
 # -- policy and garbage collection ----------------------------------------------------------------------------------
 
 
@@ -284,4 +335,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     RemoveFramework: _remove_framework,
     SetWeight: _set_weight,
     CollectRecords: _collect,
+    SetCordon: _set_cordon,
+    SetMaintenance: _set_maintenance,
+    AppendEvents: _append_events,
 }

@@ -95,10 +95,9 @@ class Client:
     ) -> None:
         await self._runtime.stop()
 
-    async def query(self, what: str, match: dict[str, str] | None = None) -> list[Row]:
+    async def query(self, what: str, match: dict[str, str] | None = None, after: str = "") -> list[Row]:
         """Fetch all pages of a query (see messages.clients.Query). Raises Unavailable, InvalidInput."""
         rows: list[Row] = []
-        after = ""
         while len(rows) < MAX_ROWS:
             page = Query(operation_id=new_id(), what=what, match=match or {}, after=after)
             answer = await self._ask_leader(page, page.operation_id)

@@ -60,7 +60,8 @@ def cluster(
     A single master's host is `master`; several are `master0`, `master1`, ... `registry`: their replica settings.
     `seed`: defaults to the pytest plugin's (`--sim-seed`), or 0. `plan`: the faults, none by default. When the plugin
     replays a file (`--sim-replay`), the file's seed and faults override both.
-    `master` and `agent`: fields of MasterSettings and AgentSettings.
+    `master` and `agent`: fields of MasterSettings and AgentSettings. `event_write_delay_ms` is 0 unless given, because
+    replay files count messages.
     `runs`: how commands behave. `invariants`: check the invariants (checks/). `tolerate_failures`: restart an actor
     that raises, as in production, instead of stopping the run.
     """
@@ -69,7 +70,8 @@ def cluster(
         seed = recorded.seed if seed is None or recorded.replays else seed
         plan = recorded.plan() or plan
     world = World(plan, seed=seed or 0, settings=settings, tolerate_failures=tolerate_failures)
-    sim = SimCluster(world, MasterSettings(**(master or {})), allocator, runs, masters, registry)
+    fields: dict[str, Any] = {"event_write_delay_ms": 0, **(master or {})}
+    sim = SimCluster(world, MasterSettings(**fields), allocator, runs, masters, registry)
     if recorded is not None:
         recorded.sims.append(sim)
         sim.faults.fixed = recorded.replays

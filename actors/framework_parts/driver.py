@@ -88,6 +88,7 @@ class FrameworkActor(CallbackActor):
         framework.kept = MappingProxyType(self.kept)
         # The actions that the author can call (SchedulingActions).
         self.accept, self.decline = self.offers.accept, self.offers.decline
+        self.answer_inverse_offer = self.offers.answer_inverse_offer
         self.revive, self.suppress = self.roles.revive, self.roles.suppress
         self.request_demand = self.roles.request_demand
         self.kill, self.acknowledge, self.reconcile = self.known.kill, self.known.acknowledge, self.known.reconcile

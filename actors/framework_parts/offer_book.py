@@ -11,6 +11,7 @@ from mesos_actor.actors.framework_parts.requests import Requests
 from mesos_actor.actors.framework_parts.tracked_tasks import TrackedTasks
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, OfferId
+from mesos_actor.protocol.messages.hosts import AnswerInverseOffer, InverseOffer, InverseOffers
 from mesos_actor.protocol.messages.scheduler import Accept, Decline, Offers, Rescind
 from mesos_actor.protocol.messages.values import Filters, Launch, Offer, Status
 from mesos_actor.protocol.senders import Sender
@@ -31,6 +32,7 @@ class OfferBook:
         self.known = known
         #: Outstanding offer -> its agent.
         self.offers: dict[OfferId, AgentId] = {}
+        self._inverse_offers: tuple[InverseOffer, ...] = ()
 
     def accept(self, offers: Sequence[Offer | OfferId], operations: Sequence[Launch], refuse_ms: int) -> None:
         self.link.going_on()
@@ -103,6 +105,18 @@ class OfferBook:
             self.known.ask_about_launched(ctx)
         if ids:
             self.link.call(ctx, "on_rescinded", ids)
+
+    @handles(InverseOffers, sender=Sender.LEADER)
+    def on_inverse_offers(self, ctx: Context, _sender: Address, message: InverseOffers) -> None:
+        self._set_inverse_offers(ctx, message.offers)
+
+    def _set_inverse_offers(self, ctx: Context, offers: tuple[InverseOffer, ...]) -> bool:
+        before, self._inverse_offers = self._inverse_offers, offers
+        return offers == before or self.link.call(ctx, "on_inverse_offers", offers)
+
+    def answer_inverse_offer(self, agent_id: AgentId, accept: bool) -> None:
+        self.link.going_on()
+        self.link.tell(AnswerInverseOffer(self.link.framework_id, agent_id, accept))
 
     def void_offers(self, ctx: Context) -> bool:
         ids = tuple(self.offers)

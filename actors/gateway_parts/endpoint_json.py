@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.gateway_parts.host_json import cordon_fields
 from mesos_actor.actors.gateway_parts.message_parts import KeptTexts
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.actors.gateway_parts.mirrored_words import (
@@ -160,7 +161,7 @@ def _description(agent: MirroredAgent) -> tuple[bytes, bytes]:
         "reserved_resources": {role: resources_json((own,)) for role, own in by_role(resources).items()},
         "unreserved_resources": _bundle_json(Resources(tuple(one for one in resources if one.role == "*"))),
         "active": is_active(row),
-        "deactivated": False,
+        **cordon_fields(row, v0=True),
         "version": MESOS_VERSION,
         "capabilities": AGENT_CAPABILITIES,
     }

@@ -5,12 +5,14 @@ Each endpoint is translated into a call of the operator API.
 
 from __future__ import annotations
 
+from functools import partial
 from urllib.parse import parse_qsl
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.answers import JSON, READERS, WrongMethod
 from mesos_actor.actors.gateway_parts.endpoint_json import encode
 from mesos_actor.actors.gateway_parts.facts import Facts
+from mesos_actor.actors.gateway_parts.host_json import schedule_json
 from mesos_actor.actors.gateway_parts.operator_api import OperatorApi, absent
 from mesos_actor.actors.gateway_parts.process_endpoints import answer_json
 from mesos_actor.actors.gateway_parts.routes import READWRITE, Route
@@ -34,8 +36,8 @@ class EndpointOrders:
             "/weights": Route(self._weights, READWRITE),
             "/quota": Route(self._quota, READWRITE),
             "/maintenance/schedule": Route(self._schedule, READWRITE),
-            "/machine/down": Route(self._machine, READWRITE),
-            "/machine/up": Route(self._machine, READWRITE),
+            "/machine/down": Route(partial(self._machine, "START_MAINTENANCE"), READWRITE),
+            "/machine/up": Route(partial(self._machine, "STOP_MAINTENANCE"), READWRITE),
             "/reserve": Route(self._reserve, READWRITE),
             "/unreserve": Route(self._reserve, READWRITE),
             "/create-volumes": Route(self._reserve, READWRITE),
@@ -78,14 +80,17 @@ class EndpointOrders:
 
     def _schedule(self, ctx: Context, request: HttpRequest) -> None:
         _check_method(request, "GET", "POST")
+        self._facts.check_known()
         if request.method == "GET":
-            answer_json(ctx, request, b"{}")
+            answer_json(ctx, request, encode(schedule_json(self._facts.state)))
         else:
-            self._api.schedule(ctx, request, _parsed("maintenance.Schedule", request.body, ""))
+            call = {"schedule": _parsed("maintenance.Schedule", request.body, "")}
+            self._api.change_hosts("UPDATE_MAINTENANCE_SCHEDULE", ctx, request, call)
 
-    def _machine(self, _ctx: Context, request: HttpRequest) -> None:
+    def _machine(self, kind: str, ctx: Context, request: HttpRequest) -> None:
         _check_method(request, "POST")
-        self._api.no_machine(_listed("master.Call.StartMaintenance", "machines", request.body, ""))
+        call = {"machines": _listed("master.Call.StartMaintenance", "machines", request.body, "")}
+        self._api.change_hosts(kind, ctx, request, call)
 
     def _reserve(self, _ctx: Context, request: HttpRequest) -> None:
         what = "volumes" if request.path.rstrip("/").endswith("volumes") else "resources"

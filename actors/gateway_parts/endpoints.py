@@ -24,6 +24,7 @@ from mesos_actor.actors.gateway_parts.endpoint_json import (
     states_json,
 )
 from mesos_actor.actors.gateway_parts.facts import Facts
+from mesos_actor.actors.gateway_parts.host_json import cluster_status_json
 from mesos_actor.actors.gateway_parts.metrics import FAMILIES
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.actors.gateway_parts.mirrored_words import RECOVERING, is_active, is_listed, offered_by, used_by
@@ -56,7 +57,7 @@ class Endpoints:
             "/frameworks": Route(self._frameworks),
             "/tasks": Route(self._tasks),
             "/roles": Route(self._roles),
-            "/maintenance/status": Route(lambda ctx, request: answer_json(ctx, request, b"{}")),
+            "/maintenance/status": Route(self._maintenance),
             "/files/debug": Route(lambda ctx, request: answer_json(ctx, request, b"{}"), of_master=False),
             **{f"/files/{name}": Route(_no_file, of_master=False) for name in ("browse", "read", "download")},
         }
@@ -83,6 +84,10 @@ class Endpoints:
             if framework_id in (None, framework.row.framework_id):
                 both[framework.row.unregistered_us > 0].append(framework)
         return both
+
+    def _maintenance(self, ctx: Context, request: HttpRequest) -> None:
+        self._facts.check_known()
+        answer_json(ctx, request, encode(cluster_status_json(self._facts.state)))
 
     def _state(self, ctx: Context, request: HttpRequest) -> None:
         self._facts.check_known()

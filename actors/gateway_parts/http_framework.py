@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
+from mesos_actor.actors.gateway_parts.inverse_offers import InverseOfferBook
 from mesos_actor.actors.gateway_parts.live_tasks import LiveTasks
 from mesos_actor.actors.gateway_parts.scheduler_calls import Calls
 from mesos_actor.actors.gateway_parts.status_texts import as_in_mesos
@@ -37,6 +38,7 @@ from mesos_actor.actors.leader_search import LeaderSearch
 from mesos_actor.protocol.ids import Address, FrameworkId, Node, OperationId, Principal, Role, TaskId, local, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
+from mesos_actor.protocol.messages.hosts import InverseOffers
 from mesos_actor.protocol.messages.http import HttpGone
 from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
@@ -109,6 +111,7 @@ class HttpFramework(Actor):
         self.open = False
         """Whether SUBSCRIBED was sent to the client."""
         self.offers: dict[str, Offer] = {}
+        self.inverse_offers = InverseOfferBook()
         self.deliveries = Deliveries()
         #: unacknowledged updates of each task, oldest first; only the first was sent
         self.updates: dict[TaskId, deque[Status]] = {}
@@ -230,6 +233,7 @@ class HttpFramework(Actor):
 
     def _lose_leader(self, ctx: Context) -> None:
         """Forget the leader and rescind its offers. Tasks and the client's stream continue."""
+        self.on_inverse_offers(ctx, self.leader, InverseOffers())
         self.leader = Address("")
         self.attempt += 1
         self.tasks.doubt()
@@ -347,6 +351,11 @@ class HttpFramework(Actor):
         self.offers.update((offer.offer_id, offer) for offer in message.offers)
         offers = [offer_json(offer, self.framework_id, self.has) for offer in message.offers]
         self.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
+
+    @handles(InverseOffers, sender=Sender.ANYBODY)
+    def on_inverse_offers(self, ctx: Context, sender: Address, message: InverseOffers) -> None:
+        if sender == self.leader and (events := self.inverse_offers.update(ctx, self.framework_id, message.offers)):
+            self.events(ctx, *events)
 
     @handles(Rescind, sender=Sender.ANYBODY)
     def on_rescind(self, ctx: Context, sender: Address, message: Rescind) -> None:

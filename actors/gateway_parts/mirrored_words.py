@@ -20,7 +20,13 @@ from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 
 MESOS_VERSION = "1.11.0"
 """The Mesos version reported to clients, which use it to decide which features exist."""
-AGENT_CAPABILITIES = ("MULTI_ROLE", "HIERARCHICAL_ROLE", "RESERVATION_REFINEMENT", "TASK_RESOURCE_LIMITS")
+AGENT_CAPABILITIES = (
+    "MULTI_ROLE",
+    "HIERARCHICAL_ROLE",
+    "RESERVATION_REFINEMENT",
+    "AGENT_DRAINING",
+    "TASK_RESOURCE_LIMITS",
+)
 FRAMEWORK_CAPABILITIES = ("MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE", "TASK_KILLING_STATE")
 """Capabilities reported for frameworks that use this cluster's own protocol."""
 COUNTED_OUT = ("unreachable", "gone")

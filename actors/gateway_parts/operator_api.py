@@ -1,16 +1,16 @@
 """The operator API: `POST /api/v1`. Reads are answered from the mirror; changes are forwarded to the leader.
 
-Calls for unimplemented features change nothing. They get Mesos' own error where that is true here (no machine is in a
-maintenance schedule, no role has a quota), and 501 otherwise.
+Calls for unimplemented features change nothing. They get Mesos' own error where that is true here (no role has a
+quota), and 501 otherwise.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.answers import (
-    JSON,
     READERS,
     WRITERS,
     accepted_kind,
@@ -20,6 +20,8 @@ from mesos_actor.actors.gateway_parts.answers import (
 )
 from mesos_actor.actors.gateway_parts.event_streams import EventStreams
 from mesos_actor.actors.gateway_parts.facts import Facts
+from mesos_actor.actors.gateway_parts.host_calls import HOST_CALLS, host_order
+from mesos_actor.actors.gateway_parts.host_json import cluster_status_json, schedule_json
 from mesos_actor.actors.gateway_parts.message_parts import PartWriter
 from mesos_actor.actors.gateway_parts.mirrored_words import COUNTED_OUT
 from mesos_actor.actors.gateway_parts.operator_reads import OperatorReads, roles_message, weights_message
@@ -58,11 +60,11 @@ class OperatorApi:
             "GET_MASTER": lambda request: facts.master_message(request.here),
             "GET_ROLES": lambda _request: roles_message(facts.state),
             "GET_WEIGHTS": lambda _request: weights_message(facts.state),
+            "GET_MAINTENANCE_STATUS": lambda _request: {"status": cluster_status_json(facts.state)},
+            "GET_MAINTENANCE_SCHEDULE": lambda _request: {"schedule": schedule_json(facts.state)},
             # These features are not implemented, so their lists are empty.
             "GET_OPERATIONS": lambda _request: {},
             "GET_QUOTA": lambda _request: {"status": {}},
-            "GET_MAINTENANCE_STATUS": lambda _request: {"status": {}},
-            "GET_MAINTENANCE_SCHEDULE": lambda _request: {"schedule": {}},
         }
         self._do: dict[str, Do] = {
             "GET_METRICS": self._get_metrics,
@@ -72,14 +74,9 @@ class OperatorApi:
             "TEARDOWN": lambda ctx, request, call: self.tear_down(ctx, request, call["framework_id"]["value"]),
             "MARK_AGENT_GONE": self._mark_agent_gone,
             "UPDATE_WEIGHTS": lambda ctx, request, call: self.set_weights(ctx, request, call.get("weight_infos", ())),
-            "UPDATE_MAINTENANCE_SCHEDULE": lambda ctx, request, call: self.schedule(ctx, request, call["schedule"]),
-            "START_MAINTENANCE": lambda _ctx, _request, call: self.no_machine(call.get("machines", ())),
-            "STOP_MAINTENANCE": lambda _ctx, _request, call: self.no_machine(call.get("machines", ())),
+            **{kind: partial(self.change_hosts, kind) for kind in HOST_CALLS},
             "UPDATE_QUOTA": self._update_quota,
             "REMOVE_QUOTA": self._remove_quota,
-            "REACTIVATE_AGENT": self._reactivate_agent,
-            "DEACTIVATE_AGENT": self._no_such_agent("Unknown agent"),
-            "DRAIN_AGENT": self._no_such_agent("Unknown agent"),
             **dict.fromkeys(
                 ("RESERVE_RESOURCES", "UNRESERVE_RESOURCES", "CREATE_VOLUMES", "DESTROY_VOLUMES"),
                 self._no_such_agent("No agent found with specified ID"),
@@ -97,7 +94,7 @@ class OperatorApi:
             self._do[kind](ctx, request, call.get(kind.lower(), {}))
             return
         media_type = accepted_kind(request)
-        if kind in ("GET_ROLES", "GET_WEIGHTS"):
+        if kind in ("GET_ROLES", "GET_WEIGHTS", "GET_MAINTENANCE_STATUS", "GET_MAINTENANCE_SCHEDULE"):
             self._facts.check_known()
         if kind in self._simple:
             found = {"type": kind, kind.lower(): self._simple[kind](request)}
@@ -148,6 +145,11 @@ class OperatorApi:
         ctx.log("gone_by_http", agent=agent_id, principal=request.principal)
         self._orders.give(ctx, request, (MarkAgentGone(OperationId(""), agent_id),))
 
+    def change_hosts(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
+        """Carry out one of HOST_CALLS. Raises CallError if it is invalid, or the client is not an operator."""
+        check_trusted(request)
+        self._orders.give(ctx, request, (host_order(self._facts.state, kind, call),))
+
     def set_weights(self, ctx: Context, request: HttpRequest, infos: Iterable[Json]) -> None:
         """Set weights from mesos.v1.WeightInfo messages. Raises CallError, and sets none, if one is invalid."""
         check_trusted(request)
@@ -168,22 +170,6 @@ class OperatorApi:
 
     # -- what there is none of --------------------------------------------------------------------------------------
 
-    def schedule(self, ctx: Context, request: HttpRequest, schedule: Json) -> None:
-        """Accept an empty maintenance schedule. Raises CallError for any other: maintenance is not implemented."""
-        windows = schedule.get("windows", ())
-        if any(not window.get("machine_ids") for window in windows):
-            raise CallError(400, "List of machines in the maintenance window is empty")
-        if windows:
-            raise absent("Maintenance")
-        answer(ctx, request, 200, "")
-
-    def no_machine(self, machines: Iterable[Json]) -> None:
-        """Raise Mesos' CallError for machines that are in no maintenance schedule."""
-        for machine in machines:
-            shown = WRITERS[JSON]("MachineID", machine).decode()
-            raise CallError(400, f"Machine '{shown}' is not part of a maintenance schedule")
-        raise CallError(400, "List of machines is empty")
-
     def _update_quota(self, ctx: Context, request: HttpRequest, call: Json) -> None:
         if call.get("quota_configs"):
             raise absent("Quota")
@@ -191,9 +177,6 @@ class OperatorApi:
 
     def _remove_quota(self, _ctx: Context, _request: HttpRequest, call: Json) -> None:
         raise CallError(400, f"Failed to remove quota: Role '{call['role']}' has no quota set")
-
-    def _reactivate_agent(self, _ctx: Context, _request: HttpRequest, _call: Json) -> None:
-        raise CallError(400, "Agent is not deactivated")
 
     def _no_such_agent(self, text: str) -> Do:
         """Return the handler of an unimplemented call: 400 with `text` for an unknown agent, else 501."""

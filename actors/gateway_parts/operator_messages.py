@@ -7,6 +7,7 @@ from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.gateway_parts.endpoint_json import full
+from mesos_actor.actors.gateway_parts.host_json import cordon_fields
 from mesos_actor.actors.gateway_parts.mirror_events import Transition
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.actors.gateway_parts.mirrored_words import (
@@ -68,7 +69,7 @@ def agent_message(agent: MirroredAgent) -> Json:
     found: Json = {
         "agent_info": agent_info(row),
         "active": is_active(row),
-        "deactivated": False,
+        **cordon_fields(row),
         "version": MESOS_VERSION,
         "pid": pid_of(row.info),
         "registered_time": time_info(row.registered_us),

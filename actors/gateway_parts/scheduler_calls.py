@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from mesos_actor.actors.actor import Context
+from mesos_actor.actors.gateway_parts.inverse_offers import InverseOfferBook
 from mesos_actor.actors.gateway_parts.live_tasks import LiveTasks
 from mesos_actor.actors.gateway_parts.task_groups import group_of, offered_task
 from mesos_actor.actors.gateway_parts.translation import Json
@@ -13,6 +14,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.hosts import AnswerInverseOffer
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
     Decline,
@@ -35,6 +37,7 @@ class Speaker(Protocol):
     framework_id: FrameworkId
     offers: dict[str, Offer]
     tasks: LiveTasks
+    inverse_offers: InverseOfferBook
 
     def tell(self, ctx: Context, message: Message) -> None: ...
     def tell_status(self, ctx: Context, status: Status) -> None: ...
@@ -55,6 +58,8 @@ class Calls:
             "SUBSCRIBE": self._subscribe,
             "ACCEPT": self._accept,
             "DECLINE": self._decline,
+            "ACCEPT_INVERSE_OFFERS": lambda ctx, call: self._answer_inverse_offers(ctx, call, accept=True),
+            "DECLINE_INVERSE_OFFERS": lambda ctx, call: self._answer_inverse_offers(ctx, call, accept=False),
             "REVIVE": self._revive,
             "SUPPRESS": self._suppress,
             "KILL": self._kill,
@@ -106,6 +111,12 @@ class Calls:
             self.speaker.tell(ctx, Accept(self.speaker.framework_id, ids, launches, filters))
         elif ids:
             self.speaker.tell(ctx, Decline(self.speaker.framework_id, ids, filters))
+
+    def _answer_inverse_offers(self, ctx: Context, call: Json, accept: bool) -> None:
+        until_us = ctx.now_us + _filters(call).refuse_ms * 1_000
+        for offer_id in call.get("inverse_offer_ids", ()):
+            if agent_id := self.speaker.inverse_offers.take(offer_id["value"], until_us):
+                self.speaker.tell(ctx, AnswerInverseOffer(self.speaker.framework_id, agent_id, accept))
 
     def _group(self, ctx: Context, operation: Json, offer: Offer | None, earlier: int) -> list[Launch]:
         """Convert a task group. If it is invalid, send TASK_ERROR for all its tasks and return nothing."""

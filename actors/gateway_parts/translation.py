@@ -24,9 +24,11 @@ from mesos_actor.protocol.messages.values import (
     Status,
     Task,
     TaskLimits,
+    Unavailability,
     Uri,
     Volume,
 )
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import MILLI, Attributes, Resources
 from mesos_actor.protocol.resources.entry import json_of
 from mesos_actor.protocol.task_state import Reason, TaskState
@@ -157,6 +159,12 @@ def url_json(host: str, address: str, port: int) -> Json:
     return {"scheme": "http", "address": {"hostname": host, "ip": ip, "port": port}, "path": "/slave(1)"}
 
 
+def unavailability_json(period: Unavailability) -> Json:
+    """A mesos.v1.Unavailability."""
+    duration = {} if period.duration_ns is None else {"duration": {"nanoseconds": period.duration_ns}}
+    return {"start": {"nanoseconds": period.start_ns}, **duration}
+
+
 def offer_json(offer: Offer, framework_id: str, has: Capabilities) -> Json:
     """A mesos.v1.Offer."""
     found: Json = {
@@ -169,6 +177,8 @@ def offer_json(offer: Offer, framework_id: str, has: Capabilities) -> Json:
     }
     if offer.attributes.entries:
         found["attributes"] = attributes_json(offer.attributes)
+    if offer.unavailability is not None:
+        found["unavailability"] = unavailability_json(offer.unavailability)
     if offer.executor_ids:
         found["executor_ids"] = [{"value": executor_id} for executor_id in offer.executor_ids]
     if has.multi_role:
@@ -336,7 +346,7 @@ def status_json(status: Status, has: Capabilities) -> Json:
     if status.healthy is not None:
         found["healthy"] = status.healthy
     found["source"] = f"SOURCE_{status.source}"
-    reason = REASONS.get(status.reason, status.reason)
+    reason = "AGENT_DRAINING" if status.killed_by == DRAIN else REASONS.get(status.reason, status.reason)
     if reason:
         found["reason"] = f"REASON_{reason}"
     if status.update_id:

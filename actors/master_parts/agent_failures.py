@@ -41,6 +41,7 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.scheduler import AgentLost, OperationResult, Update
 from mesos_actor.protocol.messages.values import Condition
+from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 
@@ -60,6 +61,7 @@ GONE = (
     "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
     " directory (--work-dir): it joins as a new agent"
 )
+MACHINE_DOWN = "Machine is `DOWN` for maintenance; start the agent again after: mesos-actor maintenance up HOST"
 
 
 class AgentFailures:
@@ -78,6 +80,7 @@ class AgentFailures:
         self.settings = tables.settings
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.outstanding = tables.outstanding
         self.liveness = tables.liveness
@@ -89,6 +92,8 @@ class AgentFailures:
         #: agents not heard from in this term, to be contacted in this round of `call_rounds`
         self._calls: deque[AgentId] = deque()
         self._call_rounds = 0
+        #: why each pending MarkUnreachable was proposed
+        self._causes: dict[AgentId, str] = {}
         self.recovered_agents = 0
         """Agents that the registry knew when this master began to lead."""
         self.held_removals = 0
@@ -111,7 +116,7 @@ class AgentFailures:
         doomed = [(agent_id, f"{self.settings.max_missed_pings} pings missed") for agent_id in lost]
         doomed += [(agent_id, "it did not register again in time") for agent_id in self._removable(ctx)]
         for agent_id, why in self._in_their_turn(ctx, doomed):
-            self._mark_unreachable(ctx, agent_id, why)
+            self.mark_unreachable(ctx, agent_id, why)
 
     def expect_agents(self, ctx: Context) -> None:
         """At the start of a term, give agents a moment to re-register before contacting them."""
@@ -184,19 +189,20 @@ class AgentFailures:
 
     def note_conditions(self, ctx: Context, entry: AgentEntry, conditions: tuple[Condition, ...]) -> None:
         """Update an agent's conditions. Its resources are not offered while a condition blocks launches."""
-        was_ready = entry.ready
+        was_healthy = entry.healthy
         entry.conditions = bounded(conditions)
         self.cluster.changes.note(("agent", entry.agent_id))
-        if entry.ready == was_ready:
+        if entry.healthy == was_healthy:
             return
         self.allocator.set_agent_active(entry.agent_id, entry.ready)
-        if entry.ready:
+        if entry.healthy:
+            self.journal.add(ctx, "agent-ready", "no condition blocks launches", entry.agent_id)
             ctx.log("agent_ready", agent=entry.agent_id)
             self.offers.want_allocation(ctx)
         else:
-            ctx.warn(
-                "agent_not_ready", agent=entry.agent_id, text=obstacles(entry.conditions, ctx.now_us - entry.shift_us)
-            )
+            text = obstacles(entry.conditions, ctx.now_us - entry.shift_us)
+            ctx.warn("agent_not_ready", agent=entry.agent_id, text=text)
+            self.journal.add(ctx, "agent-not-ready", text, entry.agent_id)
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-not-ready")
 
     def agents_away(self, ctx: Context, node: Node) -> None:
@@ -204,6 +210,7 @@ class AgentFailures:
         for entry in list(self.cluster.agents_on.get(node, ())):
             if entry.connected:
                 self.disconnect_agent(ctx, entry)
+                self.journal.add(ctx, "agent-disconnected", "its connection closed", entry.agent_id)
 
     def disconnect_agent(self, ctx: Context, entry: AgentEntry) -> None:
         """Stop offers and messages for the agent until it registers again, and start its re-registration window."""
@@ -215,28 +222,31 @@ class AgentFailures:
         self.liveness.open_window(entry.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
         ctx.log("agent_disconnected", agent=entry.agent_id)
 
-    def _is_busy(self, agent_id: AgentId) -> bool:
+    def is_busy(self, agent_id: AgentId) -> bool:
         """Whether the agent has a pending registry operation or is being removed."""
         return self.registry.pending.about(("agent", agent_id)) is not None or self.portions.is_under_way(
             ("lose", agent_id)
         )
 
-    def _mark_unreachable(self, ctx: Context, agent_id: AgentId, why: str) -> None:
-        if not self._is_busy(agent_id):
+    def mark_unreachable(self, ctx: Context, agent_id: AgentId, why: str) -> None:
+        """Propose that the agent is unreachable, unless it is busy."""
+        if not self.is_busy(agent_id):
             ctx.warn("agent_unreachable", agent=agent_id, text=why)
-            self.registry.propose(ctx, ("agent", agent_id), MarkUnreachable(agent_id, ctx.now_us))
+            if self.registry.propose(ctx, ("agent", agent_id), MarkUnreachable(agent_id, ctx.now_us)):
+                self._causes[agent_id] = why
 
     @after_commit(MarkUnreachable)
     def agent_unreachable(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         record = next(r for r in committed.records if isinstance(r, AgentRecord))
         text = f"Agent {record.agent_id} is unreachable"
+        self.journal.add(ctx, "agent-unreachable", self._causes.pop(record.agent_id, ""), record.agent_id)
         work = self._lose(ctx, record.agent_id, record, TaskState.UNREACHABLE, Reason.AGENT_REMOVED, text)
         self.portions.do(ctx, ("lose", record.agent_id), work)
 
     @handles(MarkAgentGone, sender=Sender.KEY_HOLDER)
     def on_mark_agent_gone(self, ctx: Context, sender: Address, message: MarkAgentGone) -> None:
         asked = self.registry.pending.about(("agent", message.agent_id))
-        if self._is_busy(message.agent_id) and not (asked is not None and isinstance(asked.command, MarkGone)):
+        if self.is_busy(message.agent_id) and not (asked is not None and isinstance(asked.command, MarkGone)):
             text = f"Agent {message.agent_id} is just being registered or removed; ask again"
             ctx.send(sender, OperationResult(message.operation_id, False, "unavailable", text))
             return
@@ -249,6 +259,8 @@ class AgentFailures:
         record = next(r for r in committed.records if isinstance(r, AgentRecord))
         entry = self.cluster.agents.get(record.agent_id)
         text = f"Agent {record.agent_id} was marked gone by an operator"
+        cause = "its drain is complete" if operation.principal == LOCAL else f"ordered by '{operation.principal}'"
+        self.journal.add(ctx, "agent-gone", cause, record.agent_id)
         if entry is not None and entry.connected:
             ctx.send(entry.address, ShutdownAgent(GONE, end_tasks=True))
         self._tell_unreachable_gone(ctx, record.agent_id, text)
@@ -277,6 +289,7 @@ class AgentFailures:
         """Remove an agent from the tables if the registry does not know it. The operator still gets the refusal."""
         command = operation.command
         assert isinstance(command, MarkUnreachable | MarkGone)
+        self._causes.pop(command.agent_id, None)
         if refused.reason == "unknown-agent":
             text = f"Agent {command.agent_id} is not in the registry"
             work = self._lose(ctx, command.agent_id, None, TaskState.GONE, Reason.AGENT_REMOVED, text)
@@ -332,6 +345,7 @@ class AgentFailures:
     ) -> None:
         if task.state not in TERMINAL:
             self.cluster.change(task, state, ctx.now_us, reason, text)
+            self.journal.add(ctx, "task-lost", text, task.agent_id, task.framework_id, task.task_id)
         since_us = since_us if task.state is TaskState.UNREACHABLE else 0
         if task.forwarded not in TERMINAL:
             self.sessions.tell_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us, since_us))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers
-from mesos_actor.actors.master_parts.agent_failures import GONE, AgentFailures
+from mesos_actor.actors.master_parts.agent_failures import GONE, MACHINE_DOWN, AgentFailures
 from mesos_actor.actors.master_parts.entries import AgentEntry
 from mesos_actor.actors.master_parts.history import History
 from mesos_actor.actors.master_parts.offers import Offers
@@ -62,10 +62,12 @@ class Agents:
         self.settings = tables.settings
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.outstanding = tables.outstanding
         self.liveness = tables.liveness
         self.replies = tables.replies
+        self.timers = tables.timers
         self.registry = registry
         self.portions = portions
         self.sessions = sessions
@@ -149,6 +151,9 @@ class Agents:
 
     def _register_absent(self, ctx: Context, request: Request, message: RegisterAgent) -> None:
         """Register a new agent, or one that is not active in this master's tables."""
+        if self.cluster.is_down(message.info):
+            self._shut_out(ctx, request.sender, MACHINE_DOWN, end_tasks=True)
+            return
         if not message.agent_id:
             if len(self.cluster.agents) >= self.settings.max_agents:
                 text = f"This cluster has {len(self.cluster.agents)} agents, the most it may (max_agents)"
@@ -202,6 +207,8 @@ class Agents:
             self.offers.rescind(ctx, self.outstanding.of_agent(record.agent_id), "agent-lost")
         entry = self.cluster.admit_agent(record)
         entry.returns = entry.returns or returning
+        if before is None and not returning:
+            self.journal.add(ctx, "agent-added", f"it registered with {record.info.resources}", record.agent_id)
         if not entry.registered:
             self.liveness.open_window(record.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
         for request in operation.requests[-1:]:
@@ -261,6 +268,7 @@ class Agents:
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
         self._make_room(ctx, sender, entry)  # again: another agent may have registered between portions
+        self._note_return(ctx, entry)
         self._tell_allocator(entry)
         self.cluster.connect_agent(entry, sender)
         if entry.registered_us:
@@ -302,6 +310,12 @@ class Agents:
         self.offers.want_allocation(ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
 
+    def _note_return(self, ctx: Context, entry: AgentEntry) -> None:
+        if entry.returns or (entry.registered and not entry.connected):
+            self.journal.add(ctx, "agent-reconnected", f"it has {len(entry.tasks)} tasks", entry.agent_id)
+        if entry.agent_id in self.cluster.vacating:
+            self.timers.arm(ctx, "drains", 0)
+
     def _make_room(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
         """Disconnect any other agent that is registered at this address."""
         other = self.cluster.agent_at.get(sender)
@@ -322,6 +336,8 @@ class Agents:
             entry.registered = True
             self.cluster.not_reregistered.pop(agent_id, None)
             self.allocator.add_agent(agent_id, info.resources, info.attributes, dict(entry.used))
+            if not entry.ready:
+                self.allocator.set_agent_active(agent_id, False)
             return
         self.allocator.update_agent(agent_id, info.resources, info.attributes)
         if not entry.connected:

@@ -133,7 +133,14 @@ class Rows:
 
     def master(self) -> MasterRow:
         term = self.term
-        return MasterRow(term.cluster_id, term.master_id, self.replies.leader, term.since_us, self.conditions.all)
+        return MasterRow(
+            term.cluster_id,
+            term.master_id,
+            self.replies.leader,
+            term.since_us,
+            self.conditions.all,
+            self.cluster.maintenance,
+        )
 
     def _agent(self, agent_id: AgentId) -> AgentRow | None:
         entry = self.cluster.agents.get(agent_id)
@@ -146,6 +153,9 @@ class Rows:
                 entry.registered_us,
                 entry.reregistered_us,
                 conditions=_by_our_clock(entry),
+                cordon=entry.cordon,
+                drained=entry.drained,
+                answers=tuple((name, *answer) for name, answer in entry.answers.items()),
             )
         record = self.cluster.inactive_agents.get(agent_id)
         return None if record is None else AgentRow(agent_id, record.info, record.state, since_us=record.since_us)

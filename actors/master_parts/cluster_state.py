@@ -28,10 +28,12 @@ from mesos_actor.protocol.ids import (
     UpdateId,
     node_of,
 )
+from mesos_actor.protocol.messages.hosts import MachineId, Maintenance
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
-from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.messages.values import AgentInfo, Status, Unavailability
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
+from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
 __all__ = ["AgentEntry", "ClusterState", "ExecutorEntry", "FrameworkEntry", "TaskEntry"]
 
@@ -72,6 +74,11 @@ class ClusterState:
         self.agent_with: dict[str, AgentEntry] = {}
         self._freed: dict[Key, list[Resources]] = {}
         self._number = 0
+        self.maintenance = Maintenance()
+        self._schedule: dict[MachineId, Unavailability] = {}
+        self._down: set[MachineId] = set()
+        #: agents that are draining or in the maintenance schedule
+        self.vacating: dict[AgentId, AgentEntry] = {}
 
     def next_number(self) -> int:
         self._number += 1
@@ -89,8 +96,39 @@ class ClusterState:
             self.agent_with[record.registration] = entry
             self.not_reregistered[record.agent_id] = None
         entry.info = record.info
+        self.apply_schedule(entry)
         self.changes.note(("agent", record.agent_id))
         return entry
+
+    def any_agent(self, agent_id: AgentId) -> AgentEntry | AgentRecord | None:
+        """Return the agent in any state, or None if it is unknown."""
+        return self.agents.get(agent_id) or self.inactive_agents.get(agent_id)
+
+    def set_maintenance(self, maintenance: Maintenance) -> None:
+        """Replace the schedule. The caller applies it to each agent."""
+        self.maintenance = maintenance
+        self._schedule = {canonical(one): w.unavailability for w in maintenance.windows for one in w.machines}
+        self._down = set(map(canonical, maintenance.down))
+        self.changes.note(("master",))
+
+    def is_down(self, info: AgentInfo) -> bool:
+        """Whether the agent's machine is down for maintenance."""
+        return bool(self._down) and not self._down.isdisjoint(machine_ids(info))
+
+    def apply_schedule(self, entry: AgentEntry) -> bool:
+        """Update what follows from the schedule and the agent's cordon. Returns whether its maintenance has changed."""
+        ids = machine_ids(entry.info) if self._schedule else ()
+        planned = next((self._schedule[one] for one in ids if one in self._schedule), None), self.is_down(entry.info)
+        changed = planned != (entry.unavailability, entry.down)
+        entry.unavailability, entry.down = planned
+        entry.drained = entry.drained and entry.drain is not None
+        if entry.drain or entry.unavailability:
+            self.vacating[entry.agent_id] = entry
+        else:
+            self.vacating.pop(entry.agent_id, None)
+        if changed or entry.agent_id not in self.vacating:
+            entry.answers.clear()
+        return changed
 
     def connect_agent(self, entry: AgentEntry, where: Address) -> None:
         """Bind the agent to the address `where`, replacing any other agent there."""
@@ -117,6 +155,7 @@ class ClusterState:
         self._unbind_agent(entry)
         entry.connected = False
         del self.agents[entry.agent_id]
+        self.vacating.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)
         if self.agent_with.get(entry.registration) is entry:
             del self.agent_with[entry.registration]

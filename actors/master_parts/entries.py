@@ -21,17 +21,21 @@ from mesos_actor.protocol.ids import (
     TaskId,
     UpdateId,
 )
+from mesos_actor.protocol.messages.hosts import Drain
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
 from mesos_actor.protocol.messages.values import (
     AgentInfo,
     Condition,
+    Demand,
     ExecutorInfo,
     FrameworkInfo,
     Status,
     Task,
     TaskReport,
     TaskSummary,
+    Unavailability,
 )
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
@@ -111,7 +115,11 @@ class TaskEntry:
 
     def with_killer(self, status: Status) -> Status:
         """The status to send to the framework. If another principal killed the task, it names that principal."""
-        if not self.killed_by or status.state is not TaskState.KILLED:
+        if status.state is not TaskState.KILLED:
+            return status
+        if status.killed_by == DRAIN:
+            self.killed_by = DRAIN
+        if not self.killed_by:
             return status
         return replace(status, killed_by=self.killed_by, message=with_killer(status.message, self.killed_by))
 
@@ -140,9 +148,13 @@ class AgentEntry:
     __slots__ = (
         "address",
         "agent_id",
+        "answers",
         "challenge",
         "conditions",
         "connected",
+        "cordon",
+        "down",
+        "drained",
         "executors",
         "info",
         "kills",
@@ -155,6 +167,7 @@ class AgentEntry:
         "returns",
         "shift_us",
         "tasks",
+        "unavailability",
         "unconfirmed_missing",
         "used",
     )
@@ -187,9 +200,36 @@ class AgentEntry:
         self.reports = 0
         #: the problems that it last reported
         self.conditions: tuple[Condition, ...] = ()
+        self.cordon = record.cordon
+        #: its machine's planned maintenance, and whether the machine is down
+        self.unavailability: Unavailability | None = None
+        self.down = False
+        #: whether a drain has found it empty
+        self.drained = False
+        #: framework -> (its answer to the inverse offer, when)
+        self.answers: dict[FrameworkId, tuple[str, int]] = {}
+
+    @property
+    def drain(self) -> Drain | None:
+        """The drain in effect. A machine that is down is drained by force."""
+        if self.down:
+            return Drain(force=True)
+        return None if self.cordon is None else self.cordon.drain
+
+    @property
+    def deadline_us(self) -> int:
+        """When the drain in effect starts to kill tasks."""
+        if self.down or self.cordon is None or self.cordon.drain is None:
+            return 0
+        return self.cordon.since_us + self.cordon.drain.deadline_ms * 1_000
 
     @property
     def ready(self) -> bool:
+        """Whether the agent may get new tasks."""
+        return self.cordon is None and not self.down and self.healthy
+
+    @property
+    def healthy(self) -> bool:
         """Whether none of the agent's conditions blocks launches."""
         return not (self.conditions and any(condition.blocks_launches for condition in self.conditions))
 
@@ -204,6 +244,7 @@ class FrameworkEntry:
         "connected",
         "deadline_us",
         "declines",
+        "demands",
         "framework_id",
         "incarnation",
         "info",
@@ -242,6 +283,8 @@ class FrameworkEntry:
         self.refusals: deque[tuple[int, AgentId, TaskId, str]] = deque(maxlen=MAX_REFUSALS)
         #: agent -> the reason for declining its last offer, if one was given
         self.declines: dict[AgentId, str] = {}
+        #: its last declared demand, for `why`
+        self.demands: tuple[Demand, ...] = ()
 
     def declined(self, agent_id: AgentId, why: str) -> None:
         """Record the decline reason, or that none was given."""

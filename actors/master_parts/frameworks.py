@@ -61,6 +61,7 @@ class Frameworks:
         self.settings = tables.settings
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.outstanding = tables.outstanding
         self.backoff = tables.backoff
@@ -245,6 +246,8 @@ class Frameworks:
         self.backlog.replay(framework)
         self.reconciling.want_answers(ctx)
         self.offers.want_allocation(ctx)
+        cause = f"'{framework.info.name}' of '{framework.info.principal}' connected"
+        self.journal.add(ctx, "framework-subscribed", cause, framework_id=framework.framework_id)
         ctx.log("framework_subscribed", framework=framework.framework_id, sender=sender, name=framework.info.name)
 
     @handles(Unsubscribe, sender=Sender.FRAMEWORK)
@@ -267,6 +270,8 @@ class Frameworks:
         self.cluster.disconnect_framework(framework)
         self.allocator.set_framework_active(framework.framework_id, False)
         self.removals.end_connection(ctx, framework)
+        cause = f"its connection closed; its failover timeout is {framework.info.failover_timeout_ms / 1_000:g} s"
+        self.journal.add(ctx, "framework-disconnected", cause, framework_id=framework.framework_id)
         ctx.log("framework_disconnected", framework=framework.framework_id)
         self._start_failover(ctx, framework)
         self.offers.want_allocation(ctx)

@@ -54,11 +54,11 @@ class Kills:
             text = f"Task '{message.task_id}' is on agent {task.agent_id}, not on {message.agent_id}"
             ctx.warn("kill_ignored", framework=framework.framework_id, task=message.task_id, text=text)
         else:
-            self._kill(ctx, task, message.grace_ms)
+            self.kill(ctx, task, message.grace_ms)
         if message.operation_id:
             ctx.send(framework.address, OperationResult(message.operation_id, ok, reason, text))
 
-    def _kill(self, ctx: Context, task: TaskEntry, grace_ms: int) -> None:
+    def kill(self, ctx: Context, task: TaskEntry, grace_ms: int) -> None:
         """Kill a task. The kill is stored until the task ends, and resent when its agent registers again."""
         agent = self.cluster.agents[task.agent_id]
         if task.state not in TERMINAL:
@@ -68,6 +68,11 @@ class Kills:
                 ctx.send(
                     agent.address, KillTask(self.term.number, task.framework_id, task.task_id, grace_ms, task.killed_by)
                 )
+
+    def would_hasten(self, task: TaskEntry, grace_ms: int) -> bool:
+        """Whether a kill with this grace period (-1: the task's own) adds anything to the kills sent so far."""
+        sent_ms = self.cluster.agents[task.agent_id].kills.get((task.framework_id, task.task_id))
+        return sent_ms is None or (grace_ms >= 0 and not 0 <= sent_ms <= grace_ms)
 
     def _kill_unknown(self, ctx: Context, framework: FrameworkEntry, message: Kill) -> None:
         """Kill an unknown task. An agent that is still expected may have it; otherwise report its state."""
@@ -97,7 +102,7 @@ class Kills:
             task = allowed[0]
             order.framework_id, task.killed_by = task.framework_id, order.principal
             ctx.log("killed_by_order", task=task.task_id, framework=task.framework_id, principal=order.principal)
-            self._kill(ctx, task, message.grace_ms)
+            self.kill(ctx, task, message.grace_ms)
             if task.state in TERMINAL:
                 self._answer_order(ctx, order)
             else:

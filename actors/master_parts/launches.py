@@ -70,6 +70,7 @@ class Launches:
         self.settings = tables.settings
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.outstanding = tables.outstanding
         self.backoff = tables.backoff
@@ -249,6 +250,7 @@ class Launches:
         text: str,
     ) -> Status:
         """Build the status of a refused launch, and record the refusal for `why` queries."""
+        self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
         framework.refusals.append((ctx.now_us, agent_id, task.task_id, text))
         return Status(
             task_id=task.task_id,

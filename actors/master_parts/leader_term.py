@@ -14,8 +14,11 @@ from mesos_actor.actors.master_parts.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.agents import Agents
 from mesos_actor.actors.master_parts.changes import Watchers
 from mesos_actor.actors.master_parts.consistency import contradictions
+from mesos_actor.actors.master_parts.drains import Drains
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.history import History
+from mesos_actor.actors.master_parts.hosts import Hosts
+from mesos_actor.actors.master_parts.journal_writer import JournalWriter
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.master_parts.offers import Offers
@@ -53,6 +56,9 @@ PARTS = (
     Watchers,
     FrameworkRemovals,
     Frameworks,
+    Hosts,
+    Drains,
+    JournalWriter,
 )
 
 
@@ -91,6 +97,9 @@ class LeaderTerm:
         self.frameworks = Frameworks(
             tables, self.registry, self.portions, self.sessions, self.offers, self.reconciling, self.removals
         )
+        self.hosts = Hosts(tables, self.registry, self.offers)
+        self.drains = Drains(tables, self.registry, self.kills, self.failures)
+        self.journal_writer = JournalWriter(tables, self.registry)
         self.composition = Composition(
             [getattr(self, name) for name in vars(self) if isinstance(getattr(self, name), PARTS)],
             {
@@ -112,6 +121,7 @@ class LeaderTerm:
             if recover is not None:  # facts about the cluster and its members are in the message itself
                 recover(ctx, record)
         self.failures.expect_agents(ctx)
+        self.tables.journal.add(ctx, "leader-elected", f"{ctx.node} leads in term {message.term}")
         self.tables.timers.arm(ctx, "ping", 0)
         self.tables.timers.arm(ctx, "batch", self.tables.settings.allocation_interval_ms * 1_000)
 

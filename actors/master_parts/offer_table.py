@@ -13,7 +13,7 @@ import msgspec
 from mesos_actor.actors.allocator.interface import Allocation
 from mesos_actor.actors.master_parts.change_log import ChangeLog
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
-from mesos_actor.protocol.messages.values import AgentInfo, Offer
+from mesos_actor.protocol.messages.values import AgentInfo, Offer, Unavailability
 
 MAX_VOIDED = 10_000
 """Rescinded offers remembered with their reason, so that a late accept is told why; the oldest is forgotten."""
@@ -48,7 +48,14 @@ class OfferTable:
     def __len__(self) -> int:
         return len(self._all)
 
-    def issue(self, allocation: Allocation, agent: AgentInfo, executors: tuple[ExecutorId, ...], now_us: int) -> Offer:
+    def issue(
+        self,
+        allocation: Allocation,
+        agent: AgentInfo,
+        executors: tuple[ExecutorId, ...],
+        now_us: int,
+        unavailability: Unavailability | None = None,
+    ) -> Offer:
         """Create an offer from an allocation."""
         number = self._number
         self._number = number + 1
@@ -63,6 +70,7 @@ class OfferTable:
             agent.address,
             agent.isolation,
             agent.http_port,
+            unavailability,
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None

@@ -146,7 +146,7 @@ class Offers:
                 )
                 continue
             executors = tuple(agent.executors.get(allocation.framework_id, ()))
-            offer = self.outstanding.issue(allocation, agent.info, executors, ctx.now_us)
+            offer = self.outstanding.issue(allocation, agent.info, executors, ctx.now_us, agent.unavailability)
             new.setdefault(allocation.framework_id, []).append(offer)
         for framework_id, offers in new.items():
             where = self.cluster.frameworks[framework_id].address
@@ -353,6 +353,7 @@ class Offers:
         if problem := validation.demands_error(message.demands, framework.info):
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
+        framework.demands = message.demands
         self.allocator.set_demand(framework.framework_id, message.demands)
         self.want_allocation(ctx)
         self._confirm(ctx, framework.address, message)

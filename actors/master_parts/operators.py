@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, recovers
 from mesos_actor.actors.conditions import Conditions
-from mesos_actor.actors.master_parts import queries
+from mesos_actor.actors.master_parts import explanations, queries
 from mesos_actor.actors.master_parts.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.entries import FrameworkEntry
 from mesos_actor.actors.master_parts.offers import Offers
@@ -33,6 +33,7 @@ class Operators:
     ) -> None:
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.outstanding = tables.outstanding
         self.backoff = tables.backoff
@@ -49,7 +50,7 @@ class Operators:
     @handles(SetRoleWeight, sender=Sender.KEY_HOLDER)
     def on_set_role_weight(self, ctx: Context, sender: Address, message: SetRoleWeight) -> None:
         ctx.log("weight_by_order", role=message.role, weight_milli=message.weight_milli, principal=ctx.principal)
-        # This is the only operator request whose delayed duplicate could undo a later request.
+        # Without the id, a delayed duplicate could undo a later request.
         request_id = f"{ctx.principal} {message.operation_id}" if message.operation_id else ""
         subject = ("weight", message.role, message.weight_milli, request_id)
         command = SetWeight(message.role, message.weight_milli)
@@ -60,6 +61,8 @@ class Operators:
         """Rescind the role's offers, which were based on the old weight, and allocate again."""
         record = next(r for r in committed.records if isinstance(r, WeightRecord))
         self.set_weight(ctx, record)
+        cause = f"ordered by '{operation.principal}': role {record.role}, weight {record.weight_milli / 1_000:g}"
+        self.journal.add(ctx, "weight-set", cause)
         below = record.role + "/"
         stale = [
             o.offer.offer_id
@@ -122,9 +125,10 @@ class Operators:
             self.failures.held_removals,
             ctx.now_us,
             self.backoff,
+            self.journal,
             self.conditions.all,
         )
-        result = queries.answer(view, message)
+        result = queries.answer(view, message, explanations.SOURCES)
         if isinstance(result, str):
             self.replies.refuse(ctx, sender, message, "invalid", result)
         else:

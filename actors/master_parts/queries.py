@@ -14,13 +14,14 @@ from operator import attrgetter
 from typing import Any
 
 import msgspec
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
-from mesos_actor.actors.master_parts.agent_conditions import lasting, obstacles
+from mesos_actor.actors.master_parts.agent_conditions import lasting
 from mesos_actor.actors.master_parts.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.event_journal import EventJournal
 from mesos_actor.actors.master_parts.offer_table import OfferTable
 from mesos_actor.protocol.ids import Address, ClusterId, FrameworkId, MasterId, Term, id_number
 from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
@@ -61,15 +62,19 @@ class View(msgspec.Struct, frozen=True):
     held_removals: int
     now_us: int
     backoff: OfferBackoff
+    journal: EventJournal
     conditions: tuple[Condition, ...] = ()
     """The masters' conditions."""
 
 
-def answer(view: View, query: Query) -> QueryResult | str:
+Sources = dict[str, tuple[Callable[[View, Mapping[str, str], Any], Iterable[Candidate]], Callable[[str], Any]]]
+
+
+def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
     """Return one page of results, or the reason why the query cannot be answered."""
-    known = _SOURCES.get(query.what)
+    known = sources.get(query.what)
     if known is None:
-        return f"Query.what must be one of {', '.join(_SOURCES)}, not {query.what!r}"
+        return f"Query.what must be one of {', '.join(sources)}, not {query.what!r}"
     if not query.limit > 0:
         return f"Query.limit must be positive, not {query.limit}"
     source, place_of = known
@@ -121,7 +126,7 @@ def _text(value: object) -> str | None:
 # Parsers of a page's start position, from the previous page's `next`. They raise ValueError if it is invalid.
 
 
-def _number_place(after: str) -> int:
+def number_place(after: str) -> int:
     return int(after) if after else -1
 
 
@@ -210,6 +215,17 @@ def agent_state(agent: AgentEntry) -> str:
     return "disconnected" if agent.registered else "recovering"
 
 
+def agent_mode(cluster: ClusterState, agent: AgentEntry | AgentRecord) -> str:
+    """What operators have ordered: `down`, `drained`, `draining`, `cordoned`, `scheduled`, or nothing."""
+    if cluster.is_down(agent.info):
+        return "down"
+    if agent.cordon is None:
+        return "scheduled" if agent.agent_id in cluster.vacating else ""
+    if agent.cordon.drain is None:
+        return "cordoned"
+    return "drained" if (agent.drained if isinstance(agent, AgentEntry) else agent.state == "gone") else "draining"
+
+
 def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     """Agents in any state, ordered by the number in their ids."""
     cluster = view.cluster
@@ -217,10 +233,10 @@ def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
     known = [(number, agent) for agent in everyone if (number := id_number(agent.agent_id)) > after]
     known.sort(key=lambda pair: pair[0])
     for number, agent in known:
-        yield str(number), lambda agent=agent: _agent_row(view, agent), 1  # type: ignore[misc]
+        yield str(number), lambda agent=agent: agent_row(view, agent), 1  # type: ignore[misc]
 
 
-def _agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
+def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
     info = agent.info
     row: Row = {
         "agent_id": agent.agent_id,
@@ -232,12 +248,15 @@ def _agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
         "version": info.version,
         "isolation": info.isolation,
         "warning": info.warning,
+        "mode": agent_mode(view.cluster, agent),
+        "cordon": agent.cordon,
     }
     if isinstance(agent, AgentEntry):
         offered = (view.offers.get(offer_id) for offer_id in view.offers.of_agent(agent.agent_id))
         row["used"] = amounts(total(agent.used.values()))
         row["offered"] = amounts(total(o.offer.resources for o in offered if o is not None))
         row["tasks"] = len(agent.tasks)
+        row["unavailability"] = agent.unavailability
         row["executors"] = sum(map(len, agent.executors.values()))
         row["conditions"] = [
             asdict(condition) | {"since_us": condition.since_us + agent.shift_us} for condition in agent.conditions
@@ -321,7 +340,7 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
             here = (section, framework.number)
             if here < start[:2] or match.get("framework_id", framework.framework_id) != framework.framework_id:
                 continue
-            for group, tasks in enumerate(_task_groups(framework, match.get("task_id"))):
+            for group, tasks in enumerate(task_groups(framework, match.get("task_id"))):
                 first = bisect_right(tasks, start[3], key=_NUMBER_OF) if (*here, group) == start[:3] else 0
                 for at in range(first if (*here, group) >= start[:3] else len(tasks), len(tasks)):
                     task = tasks[at]
@@ -332,7 +351,7 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
                         yield place, None, 1
 
 
-def _task_groups(framework: FrameworkEntry, task_id: str | None) -> Iterator[Sequence[TaskEntry]]:
+def task_groups(framework: FrameworkEntry, task_id: str | None) -> Iterator[Sequence[TaskEntry]]:
     """The framework's groups of tasks, each ordered by task number."""
     if task_id is not None:
         for group in (framework.tasks, framework.unreachable):
@@ -385,102 +404,12 @@ def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
         yield offer.offer_id, lambda row=row: row, 1  # type: ignore[misc]
 
 
-# -- why ------------------------------------------------------------------------------------------------------------
-
-
-def _why(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
-    """Explain a task (its state and history, or why it was refused) or a framework (why it gets no offers)."""
-    rows = _why_task(view, match) if match.get("task_id") else _why_framework(view, match)
-    for place, row in enumerate(rows):
-        if place > after:
-            yield str(place), lambda row=row: row, 1  # type: ignore[misc]
-
-
-def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
-    task_id, framework_id = match["task_id"], match.get("framework_id")
-    for framework in (*view.cluster.frameworks.values(), *view.cluster.completed):
-        if framework_id not in (None, "", framework.framework_id):
-            continue
-        for group in _task_groups(framework, task_id):
-            for task in group:
-                if task.task_id == task_id:
-                    history = [
-                        {"time_us": time_us, "state": state, "reason": reason, "message": message}
-                        for time_us, state, reason, message in task.history
-                    ]
-                    yield {"kind": "task", **task_row(view, task), "history": history}
-        yield from _refused(framework, task_id)
-
-
-def _refused(framework: FrameworkEntry, task_id: str = "") -> Iterator[Row]:
-    for time_us, agent_id, refused_id, text in framework.refusals:
-        if task_id in ("", refused_id):
-            yield {
-                "kind": "refused-launch",
-                "framework_id": framework.framework_id,
-                "task_id": refused_id,
-                "agent_id": agent_id,
-                "time_us": time_us,
-                "text": text,
-            }
-
-
-def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
-    framework_id = match.get("framework_id")
-    framework = view.cluster.frameworks.get(framework_id) if framework_id else None  # type: ignore[call-overload]
-    if framework is None:
-        removed = view.cluster.removed.get(framework_id) if framework_id else None  # type: ignore[call-overload]
-        if removed is not None:
-            yield {"kind": "framework", "text": f"It was removed: {removed.outcome or 'no outcome was given'}"} | (
-                framework_row(view, removed)
-            )
-        return
-    yield {"kind": "framework", "text": _standing(view, framework), **framework_row(view, framework)}
-    for refusal in view.allocator.explain(framework.framework_id, view.now_us):
-        agent = view.cluster.agents.get(refusal.agent_id)
-        why = framework.declines.get(refusal.agent_id) if refusal.reason == "filtered" else None
-        if agent is not None and agent.connected and refusal.reason == "inactive-agent":
-            text = f"the agent launches nothing: {obstacles(agent.conditions, view.now_us - agent.shift_us)}"
-            refusal = replace(refusal, reason="agent-not-ready", text=text)
-        yield {
-            "kind": "agent",
-            "agent_id": refusal.agent_id,
-            "hostname": "" if agent is None else agent.info.hostname,
-            "role": refusal.role,
-            "reason": refusal.reason,
-            "text": refusal.text if why is None else f"{refusal.text} ({why})",
-        }
-    yield from _refused(framework)
-
-
-def _standing(view: View, framework: FrameworkEntry) -> str:
-    """One sentence on what blocks all offers to the framework."""
-    if not framework.connected:
-        return "It is not connected: nothing is offered until it subscribes again"
-    if not framework.info.roles:
-        return "It has no roles: nothing can be offered to it"
-    if set(framework.info.roles) <= set(framework.suppressed):
-        return "It has suppressed offers for all its roles: it must revive to get some"
-    offers = len(view.offers.of_framework(framework.framework_id))
-    if offers:
-        return f"It has {offers} offers to answer"
-    if not view.backoff.may_have(framework.framework_id, framework.info.principal):
-        return (
-            "Its next offer comes later: it, or another framework of its principal, left offers unanswered, or it gives"
-            " all back at once and uses nothing"
-        )
-    if not any(agent.connected for agent in view.cluster.agents.values()):
-        return "No agent is active"
-    return "It takes part; see each agent for what stands in the way"
-
-
-_SOURCES: dict[str, tuple[Callable[[View, Mapping[str, str], Any], Iterable[Candidate]], Callable[[str], Any]]] = {
-    "status": (_status, _number_place),
-    "agents": (_agents, _number_place),
-    "frameworks": (_frameworks, _number_place),
+SOURCES: Sources = {
+    "status": (_status, number_place),
+    "agents": (_agents, number_place),
+    "frameworks": (_frameworks, number_place),
     "tasks": (_tasks, _task_place),
     "offers": (_offers, _offer_place),
     "roles": (_roles, str),
-    "why": (_why, _number_place),
 }
 """Query name -> (function that yields its rows from a position on, parser of that position)."""

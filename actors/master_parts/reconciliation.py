@@ -14,8 +14,10 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.task_history import DRAINED
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, TaskId, UpdateId
 from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 MAX_QUESTIONS = 100_000
@@ -43,6 +45,7 @@ def status_of(
         container_id=task.container_id,
         timestamp_us=now_us,
         unreachable_since_us=unreachable_since_us,
+        killed_by=DRAIN if state is TaskState.KILLED and task.history[-1][3].endswith(DRAINED) else Principal(""),
     )
 
 

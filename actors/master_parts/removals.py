@@ -48,6 +48,7 @@ class FrameworkRemovals:
     ) -> None:
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.backoff = tables.backoff
         self.backlog = tables.backlog
@@ -155,6 +156,7 @@ class FrameworkRemovals:
                 self.cluster.forget_executor(agent, framework_id, executor_id)
         self.cluster.forget_framework(framework, record)
         self.offers.want_allocation(ctx)
+        self.journal.add(ctx, "framework-removed", record.outcome or "torn down", framework_id=framework_id)
         ctx.log("framework_removed", framework=framework_id, outcome=record.outcome)
         return ctx
 

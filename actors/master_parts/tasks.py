@@ -17,9 +17,10 @@ from mesos_actor.protocol.messages.scheduler import (
     Update,
 )
 from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.protocol.validation import rules as validation
 
+_UNFINISHED = TERMINAL - {TaskState.FINISHED}
 _REPORTED = {state.value: state for state in sorted(validation.REPORTED_STATES)}
 
 
@@ -29,6 +30,7 @@ class Tasks:
     def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers) -> None:
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.sessions = sessions
         self.offers = offers
 
@@ -52,7 +54,10 @@ class Tasks:
                 return
             status = task.with_killer(status)
             latest = _REPORTED.get(message.latest_state, status.state)
+            newest = task.history[-1]
             freed, is_next = self.cluster.observe(task, status, latest, ctx.now_us)
+            if status.state in _UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
+                self.journal.task_ended(ctx, agent, task)
             if freed:
                 self.offers.want_allocation(ctx)
             if not is_next:

@@ -6,6 +6,7 @@ from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
 from mesos_actor.actors.master_parts.change_log import ChangeLog
 from mesos_actor.actors.master_parts.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.event_journal import EventJournal
 from mesos_actor.actors.master_parts.failure_detector import FailureDetector
 from mesos_actor.actors.master_parts.offer_table import OfferTable
 from mesos_actor.actors.master_parts.reconciliation import Backlog
@@ -31,3 +32,4 @@ class TermTables:
         self.backlog = Backlog()
         """Reconciliation requests, which are answered in portions."""
         self.liveness = FailureDetector(settings.max_missed_pings)
+        self.journal = EventJournal(term.number, self.cluster, self.timers)

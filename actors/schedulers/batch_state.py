@@ -21,6 +21,7 @@ from mesos_actor.actors.schedulers.task_shape import SPREAD
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal
 
@@ -230,7 +231,7 @@ class BatchState(BatchOrder):
             self._ended(status.task_id, instance, Kept("skipped", record.attempt, record.failures))
         elif is_lost(status):
             self._lost(status, instance, record)
-        elif status.state is TaskState.KILLED and not self._killed_fails:
+        elif status.state is TaskState.KILLED and (status.killed_by == DRAIN or not self._killed_fails):
             self._ended(status.task_id, instance, record)
             self._again(instance)
         elif status.state in (TaskState.FAILED, TaskState.KILLED, TaskState.ERROR):

@@ -15,11 +15,12 @@ import msgspec
 
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.schedulers.service_copies import is_over
-from mesos_actor.actors.schedulers.service_state import ServiceState
+from mesos_actor.actors.schedulers.service_drain import MovableService
 from mesos_actor.actors.schedulers.specs import ServiceSpec, service_spec
 from mesos_actor.actors.schedulers.task_shape import SPREAD, duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.messages.hosts import InverseOffer
 from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Demand, Offer, Status, Task
 from mesos_actor.protocol.task_state import must_be_killed
@@ -33,13 +34,15 @@ class Service(Framework):
     """Keeps a service running until it is removed. After a restart with the same state directory, it uses the latest
     desired state, not the initial spec."""
 
+    handles_drains = True
+
     def __init__(self, spec: ServiceSpec) -> None:
         self.spec = spec
         self.name = spec.name
         self.roles = (spec.role,)
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "service"}
-        self.state = ServiceState(spec)
+        self.state = MovableService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
         #: The deadline of the wake-up timer; 0 if it is not set.
@@ -56,7 +59,7 @@ class Service(Framework):
     # -- the framework ----------------------------------------------------------------------------------------------
 
     def on_start(self) -> None:
-        self.state = ServiceState(self.spec, self.kept)
+        self.state = MovableService(self.spec, self.kept)
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
 
     def on_registered(self, framework_id: FrameworkId) -> None:
@@ -91,6 +94,10 @@ class Service(Framework):
             self.kill(status.task_id, status.agent_id)
         # Scanning thousands of copies is slow, so it is not done for each update.
         self._wake_by(self._now_us() + (TOGETHER_US if is_over(status) else self.state.healthy_us))
+
+    def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
+        self.state.draining = {offer.agent_id: offer.overdue for offer in offers if offer.draining}
+        self._wake_by(self._now_us())
 
     def on_timer(self, name: str) -> None:
         self.wake_us = 0
@@ -148,6 +155,7 @@ class Service(Framework):
             "instances": self.state.spec.instances,
             "running": self.state.running,
             "update": self.state.progress(now_us),
+            "moving": list(self.state.moving),
             "removing": self.state.removing,
             "spec": msgspec.to_builtins(self.state.spec),
             "copies": [

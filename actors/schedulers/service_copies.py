@@ -70,6 +70,8 @@ class Copy(msgspec.Struct, array_like=True):
     is_stale: bool = False
     """Whether the task must be replaced although it has the desired version."""
     successor: Successor | None = None
+    predecessor: Copy | None = None
+    """The slot's former task, which runs on a draining agent until it is replaced (service_drain.py)."""
 
 
 class Desired(msgspec.Struct, array_like=True, frozen=True):

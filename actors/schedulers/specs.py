@@ -246,6 +246,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             "instances",
             "backoff",
             "backoff_max",
+            "min_instances",
             "update",
             "failover_timeout",
             "max_agent_losses",
@@ -266,6 +267,15 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """How long the copies keep running without the scheduler. A change takes effect at the scheduler's next start."""
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
+    min_instances: int | None = None
+    """The healthy copies that a drain must leave. By default all; with `stop-first`, all but `update.parallel`."""
+
+    @property
+    def minimum(self) -> int:
+        """The value of `min_instances` in effect; at most `instances`."""
+        if self.min_instances is not None:
+            return min(self.min_instances, self.instances)
+        return max(0, self.instances - (self.update.parallel if self.update.order == STOP_FIRST else 0))
 
     def check(self, where: str = "service") -> None:
         Shape.check(self, where)
@@ -275,6 +285,8 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         for field in ("backoff", "backoff_max", "failover_timeout"):
             duration_ms(getattr(self, field), f"{where}.{field}")
         self.update.check(f"{where}.update")
+        if not 0 <= (self.min_instances or 0) <= MAX_INSTANCES:
+            raise InvalidInput(f"{where}.min_instances: {self.min_instances} is not from 0 to {MAX_INSTANCES}")
 
     def check_names(self) -> None:
         """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service

@@ -43,7 +43,9 @@ from mesos_actor.apps.callables.workers import Workers
 from mesos_actor.protocol.ids import AgentId, ExecutorId
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.hosts import InverseOffer
 from mesos_actor.protocol.messages.values import ExecutorInfo, Offer, Status, Task
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
@@ -88,7 +90,6 @@ class _LostCall(NamedTuple):
 
     call: Call
     status: Status
-    error: str
     attempts: int
 
 
@@ -98,6 +99,8 @@ class CallableFramework(Framework):
 
     failover_timeout_s = 60
     """Lets calls survive a master restart or a short network partition."""
+    handles_drains = True
+    """A drain waits for running calls, which may not be safe to repeat. Leases expire by themselves."""
     _slow_callback_s = 5.0
     """One callback settles a whole batch, and runs the done-callbacks of all its futures."""
 
@@ -255,6 +258,9 @@ class CallableFramework(Framework):
         self.launched[call.task_id] = call
         return True
 
+    def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
+        self.workers.draining = {offer.agent_id for offer in offers if offer.draining}
+
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
         if data[:1] == ADDRESS:
             if worker := self.workers.get(agent_id, executor_id):
@@ -323,17 +329,19 @@ class CallableFramework(Framework):
         elif never_arrived(call, status) and call.starts < MAX_STARTS:
             self._again(call)
         elif (status.state is TaskState.FAILED or is_forgotten(status)) and kind != ENDED and status.container_id:
-            self._ask_whether_begun(_LostCall(call, status, why_lost(status), 0))
+            self._ask_whether_begun(_LostCall(call, status, 0))
         else:
-            self.lose(call, why_lost(status))
+            self.lose(call, status)
 
-    def lose(self, call: Call, error: str) -> None:
-        """Handle a lost call that may have started. Retry only if the submitter allows it."""
-        if call.lost < self.retries:
+    def lose(self, call: Call, status: Status) -> None:
+        """Handle a lost call that may have started. Retry only if the submitter allows it; a drain uses no retry."""
+        evicted = status.killed_by == DRAIN and self.retries > 0
+        if evicted or call.lost - call.evictions < self.retries:
             call.lost += 1
+            call.evictions += evicted
             self._again(call)
         else:
-            self.settle(call.number, (), error)
+            self.settle(call.number, (), why_lost(status))
 
     def take_back(self, calls: list[Call]) -> None:
         """Queue calls that have not started again, or cancel them if the submitter has cancelled its queued calls."""
@@ -392,7 +400,7 @@ class CallableFramework(Framework):
             return
         self.cancel_timer(LOST_CALL_TIMER + task_id)
         if begun or lost.call.starts >= MAX_STARTS:
-            self.lose(lost.call, lost.error)
+            self.lose(lost.call, lost.status)
         else:
             self._again(lost.call)
         self._advance()
@@ -436,7 +444,7 @@ class CallableFramework(Framework):
             self._advance()
         elif name == TICK:
             self.ticking = False
-            self.workers.on_tick()
+            self.workers.on_tick(self.reads.busy())
             self.leases.on_tick()
             self._advance()
         elif name == WAITS:

@@ -13,7 +13,7 @@ from mesos_actor.actors.lane.sender import WINDOW_US, Sender
 from mesos_actor.apps.callables.content import CallContent
 from mesos_actor.apps.callables.links import TICK_S, Links
 from mesos_actor.apps.callables.reads import MAX_READ_ATTEMPTS, READ_RETRY_S
-from mesos_actor.apps.callables.state import Call, Submitter, Worker, is_missing, why_lost
+from mesos_actor.apps.callables.state import Call, Submitter, Worker, is_missing
 from mesos_actor.apps.callables.wire import FILE, FORGET, RESULTS, result_name
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.containers import FileData
@@ -48,7 +48,7 @@ class Scheduler(Protocol):
     submitter: Submitter
 
     def fetch(self, call: Call, worker: Worker | None, status: Status) -> None: ...
-    def lose(self, call: Call, error: str) -> None: ...
+    def lose(self, call: Call, status: Status) -> None: ...
     def take_back(self, calls: list[Call]) -> None: ...
 
 
@@ -262,5 +262,5 @@ class Leases:
         assert lease.status is not None
         self.ended.pop(lease.task_id, None)
         for call in reversed(lease.take_from(0)):
-            self._scheduler.lose(call, why_lost(lease.status))
+            self._scheduler.lose(call, lease.status)
         self._framework.message(lease.worker.agent_id, lease.worker.info.executor_id, FORGET + lease.task_id.encode())

@@ -17,7 +17,7 @@ from mesos_actor.protocol.task_state import Reason, TaskState
 class Call:
     """An unfinished call. `number` identifies it to the submitter, and `task_id` identifies its current attempt."""
 
-    __slots__ = ("begun", "content", "lost", "number", "starts", "task_id", "worker")
+    __slots__ = ("begun", "content", "evictions", "lost", "number", "starts", "task_id", "worker")
 
     def __init__(self, number: int, content: CallContent) -> None:
         self.number = number
@@ -26,6 +26,8 @@ class Call:
         self.begun = False
         self.starts = 0
         self.lost = 0
+        #: How many of the losses were kills by a forced drain.
+        self.evictions = 0
         self.task_id = ""
         self.worker: Worker | None = None
 

@@ -28,6 +28,7 @@ class Workers:
         self._links = links
         self._by_agent: dict[AgentId, dict[ExecutorId, Worker]] = {}
         self._made = 0
+        self.draining: set[AgentId] = set()
 
     def __bool__(self) -> bool:
         return bool(self._by_agent)
@@ -69,11 +70,13 @@ class Workers:
             if not known:
                 del self._by_agent[agent_id]
 
-    def on_tick(self) -> None:
-        """Maintain the links, and retire idle workers."""
+    def on_tick(self, reading: bool) -> None:
+        """Maintain the links, and retire idle workers: on a draining agent at once, unless `reading` results."""
         for worker in [worker for known in self._by_agent.values() for worker in known.values()]:
             if not worker.busy and self._framework.connected:
                 worker.idle_ticks += 1
+                if worker.agent_id in self.draining and not reading:
+                    worker.idle_ticks = max(worker.idle_ticks, RETIRE_TICKS)
             requests, rest = divmod(worker.idle_ticks, RETIRE_TICKS)
             if not requests:
                 self._links.on_tick(worker)

@@ -24,6 +24,8 @@ MODULES: dict[str, tuple[str, ...]] = {
     "work": ("run", "submit", "wait", "kill", "teardown", "logs"),
     "exec_command": ("exec", "attach", "signal"),
     "show": ("status", "agents", "frameworks", "tasks", "offers", "roles", "why", "top"),
+    "events": ("events",),
+    "hosts": ("cordon", "drain", "uncordon", "maintenance"),
     "masters": ("masters",),
     "registry": ("registry",),
     "simulate": ("sim", "replay"),

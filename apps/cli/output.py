@@ -37,7 +37,7 @@ def print_rows(rows: Sequence[Row], columns: Sequence[Column], as_json: bool, em
     if not rows:
         note(empty)
         return
-    cells = [[c.heading for c in columns], *([_cell(c.text(row)) for c in columns] for row in rows)]
+    cells = [[c.heading for c in columns], *([printable(c.text(row)) for c in columns] for row in rows)]
     widths = [max(len(line[i]) for line in cells) for i in range(len(columns))]
     heading = sys.stdout.isatty()
     for number, line in enumerate(cells):
@@ -49,7 +49,8 @@ def print_rows(rows: Sequence[Row], columns: Sequence[Column], as_json: bool, em
         print(f"\x1b[1m{text}\x1b[0m" if heading and number == 0 else text)
 
 
-def _cell(value: Any) -> str:
+def printable(value: Any) -> str:
+    """Return the value as text without control characters; `-` if it is empty."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, list | tuple):
@@ -65,7 +66,7 @@ def print_object(data: Row, as_json: bool) -> None:
         return
     width = max((len(name) for name in data), default=0)
     for name, value in data.items():
-        print(f"{name.replace('_', ' ').ljust(width)}  {_cell(value)}")
+        print(f"{name.replace('_', ' ').ljust(width)}  {printable(value)}")
 
 
 def age(us: int) -> str:

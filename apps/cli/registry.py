@@ -70,6 +70,11 @@ TABLES = (
     ("AgentRecord", "agents", AGENTS),
     ("FrameworkRecord", "frameworks", FRAMEWORKS),
     ("WeightRecord", "weights", WEIGHTS),
+    (
+        "EventsRecord",
+        "events",
+        (Column("TOPIC", "topic"), Column("EVENTS", lambda row: len(row["events"]), right=True)),
+    ),
 )
 
 

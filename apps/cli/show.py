@@ -9,8 +9,9 @@ from typing import Annotated, Any
 import typer
 
 from mesos_actor.apps.cli.away import away_text
+from mesos_actor.apps.cli.events import agents_named, event_text, holder_text
 from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, seconds
-from mesos_actor.apps.cli.output import Column, Row, age, fail, print_object, print_rows
+from mesos_actor.apps.cli.output import Column, Row, age, fail, print_object, print_rows, printable
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_MISSING = 5
@@ -55,10 +56,14 @@ def _condition(condition: dict[str, Any]) -> str:
     return f"{condition['kind']} for {age(condition['since_us'])}: {condition['text']}"
 
 
+def _agent_state(row: Row) -> str:
+    return ",".join(filter(None, (row["state"], row.get("mode"))))
+
+
 AGENTS = (
     Column("AGENT", "agent_id"),
     Column("HOST", "hostname"),
-    Column("STATE", "state"),
+    Column("STATE", _agent_state),
     Column("RESOURCES", amounts("resources")),
     Column("USED", amounts("used")),
     Column("TASKS", "tasks", right=True),
@@ -110,7 +115,7 @@ REFUSALS = (
     Column("AGENT", "agent_id"),
     Column("ROLE", "role"),
     Column("REASON", "reason"),
-    Column("TEXT", "text"),
+    Column("TEXT", lambda row: row["text"] + (f". To fix: {row['advice']}" if "advice" in row else "")),
 )
 
 
@@ -258,7 +263,7 @@ def roles(
 
 
 def why(
-    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK", help="A task's id or a framework's id.")],
+    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host name.")],
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -266,13 +271,17 @@ def why(
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
 ) -> None:
-    """Why it is not running: which agents were refused, and for what reason.
+    """Why it is not running: which agents were refused, who holds what is missing, and what would help.
 
     Example: mesos-actor why 6f2c1d0a9b8e7f54-0003
     """
     rows = ask(masters, key_dir, insecure, timeout, "why", _match(task_id=subject, framework_id=framework))
     if not rows:
         rows = ask(masters, key_dir, insecure, timeout, "why", _match(framework_id=subject))
+    if not rows:
+        hosts = agents_named(ask(masters, key_dir, insecure, timeout, "agents", {}), subject)
+        matches = (_match(agent_id=host["agent_id"]) for host in hosts)
+        rows = [row for match in matches for row in ask(masters, key_dir, insecure, timeout, "why", match)]
     if not rows:
         fail(f"there is no task and no framework {subject!r}; see: mesos-actor tasks, mesos-actor frameworks")
     if as_json:
@@ -282,6 +291,8 @@ def why(
         _explain(row)
     if rows[0]["kind"] == "framework" and rows[0]["state"] != "removed":
         print_rows([row for row in rows if row["kind"] == "agent"], REFUSALS, False, "no agent refuses it now")
+    if recent := [event for row in rows for event in row.get("events", ())]:
+        print("recent events:", *map(event_text, recent), sep="\n  ")
 
 
 def _explain(row: Row) -> None:
@@ -295,6 +306,12 @@ def _explain(row: Row) -> None:
             print(f"task {row['task_id']} of {row['framework_id']} is {row['state']} on {row['hostname'] or '-'}:")
             for step in row["history"]:
                 print("  " + " ".join(word for word in (age(step["time_us"]) + " ago", *_words(step)) if word))
+        case "host":
+            reason = f" ({row['cordon']['reason']})" if "reason" in (row["cordon"] or {}) else ""
+            where = f"agent {row['agent_id']} on {row['hostname']}"
+            print(printable(f"{where} is {_agent_state(row)}{reason} and has {row.get('tasks', 0)} tasks"))
+        case "holder":
+            print(holder_text(row))
         case "refused-launch":
             print(
                 f"launch of {row['task_id']} on {row['agent_id']} was refused {age(row['time_us'])} ago: {row['text']}"

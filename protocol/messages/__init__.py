@@ -14,9 +14,11 @@ from mesos_actor.protocol.messages import (
     agents,
     clients,
     containers,
+    events,
     exec_sessions,
     executors,
     gateway,
+    hosts,
     http,
     raft,
     records,
@@ -44,6 +46,8 @@ _MODULES: tuple[ModuleType, ...] = (
     gateway,
     agent_api,
     exec_sessions,
+    hosts,
+    events,
 )
 
 

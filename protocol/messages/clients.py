@@ -9,6 +9,7 @@ from __future__ import annotations
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import Data, Few, Id, Match, Row, Text
+from mesos_actor.protocol.messages.hosts import ChangeMaintenance, CordonAgent, UncordonAgent
 from mesos_actor.protocol.messages.scheduler import Teardown
 
 MAX_PAGE = 1_000
@@ -16,8 +17,9 @@ MAX_PAGE = 1_000
 
 
 class Query(Message, frozen=True):
-    """Queries the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`, `why`. `match`
-    filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`). Answer: QueryResult, or Refused."""
+    """Queries the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`, `why`,
+    `events`, `maintenance`. `match` filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`).
+    Answer: QueryResult, or Refused."""
 
     operation_id: Id[OperationId]
     what: Id[str]
@@ -68,7 +70,16 @@ class Instruct(Message, frozen=True):
     data: Data
 
 
-Order = Teardown | KillByOperator | MarkAgentGone | SetRoleWeight | Instruct
+Order = (
+    Teardown
+    | KillByOperator
+    | MarkAgentGone
+    | SetRoleWeight
+    | Instruct
+    | CordonAgent
+    | UncordonAgent
+    | ChangeMaintenance
+)
 """The operator requests that change something. The master answers each with OperationResult."""
 
 

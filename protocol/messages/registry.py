@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term
 from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.events import ClusterEvent
+from mesos_actor.protocol.messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 
 # -- records --------------------------------------------------------------------------------------------------------
@@ -42,6 +44,7 @@ class AgentRecord(Record, frozen=True):
     registration: str
     state: str = "admitted"
     since_us: int = 0
+    cordon: Cordon | None = None
 
 
 class FrameworkRecord(Record, frozen=True):
@@ -66,7 +69,22 @@ class WeightRecord(Record, frozen=True):
     weight_milli: int
 
 
-AnyClusterRecord = ClusterRecord | MemberRecord | AgentRecord | FrameworkRecord | WeightRecord
+class MaintenanceRecord(Record, frozen=True):
+    """Key `maintenance`."""
+
+    maintenance: Maintenance
+
+
+class EventsRecord(Record, frozen=True):
+    """Key `events/<topic>`: the newest events of one topic of the journal, oldest first."""
+
+    topic: str
+    events: tuple[ClusterEvent, ...]
+
+
+AnyClusterRecord = (
+    ClusterRecord | MemberRecord | AgentRecord | FrameworkRecord | WeightRecord | MaintenanceRecord | EventsRecord
+)
 ClusterRecords = tuple[AnyClusterRecord, ...]
 
 
@@ -86,6 +104,8 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     AgentRecord: RecordKind("agent", "agent_id", by_age=True),
     FrameworkRecord: RecordKind("framework", "framework_id", by_age=True),
     WeightRecord: RecordKind("weight", "role"),
+    MaintenanceRecord: RecordKind("maintenance"),
+    EventsRecord: RecordKind("events", "topic"),
 }
 """All registry record classes, in the order in which they are sent and exported."""
 _CLASSES = {kind.prefix: record_class for record_class, kind in RECORD_KINDS.items()}
@@ -205,6 +225,28 @@ class CollectRecords(Message, frozen=True):
     before_us: int
 
 
+class SetCordon(Message, frozen=True):
+    """Cordons or drains an agent (see CordonAgent); None ends both."""
+
+    agent_id: AgentId
+    cordon: Cordon | None
+
+
+class SetMaintenance(Message, frozen=True):
+    """Changes the maintenance schedule; see ChangeMaintenance."""
+
+    action: str
+    windows: tuple[MaintenanceWindow, ...] = ()
+    machines: tuple[MachineId, ...] = ()
+
+
+class AppendEvents(Message, frozen=True):
+    """Appends the events that are newer than the topic's last one."""
+
+    topic: str
+    events: tuple[ClusterEvent, ...]
+
+
 Command = (
     FoundCluster
     | ReplaceMember
@@ -217,8 +259,13 @@ Command = (
     | RemoveFramework
     | SetWeight
     | CollectRecords
+    | SetCordon
+    | SetMaintenance
+    | AppendEvents
 )
-NEW_WORK = (AdmitAgent, AdmitFramework, SetWeight)
+FIRST_VERSION: dict[type[Message], int] = {SetCordon: 3, SetMaintenance: 3, AppendEvents: 3}
+"""The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
+NEW_WORK = (AdmitAgent, AdmitFramework, SetWeight, AppendEvents)
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened
 (an agent returned, a framework ended or disconnected), and are written as long as the disk reserve lasts."""
 

@@ -239,6 +239,15 @@ class Filters(Value, frozen=True):
     refuse_ms: int = DEFAULT_REFUSE_MS
 
 
+class Unavailability(Value, frozen=True):
+    """A period of planned maintenance, in Mesos' unit."""
+
+    start_ns: int
+    """Nanoseconds since 1970."""
+    duration_ns: int | None = None
+    """None: indefinite."""
+
+
 class Offer(Value, frozen=True):
     """Resources of one agent, promised to one framework in one role until taken, declined, rescinded or timed out."""
 
@@ -255,6 +264,8 @@ class Offer(Value, frozen=True):
     """The agent's isolation mechanism. `process` enforces no limits."""
     http_port: int = 0
     """The agent's HTTP port; 0: none."""
+    unavailability: Unavailability | None = None
+    """The agent's planned maintenance."""
 
 
 class Launch(Value, frozen=True):

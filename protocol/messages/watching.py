@@ -31,6 +31,7 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text, Variables
+from mesos_actor.protocol.messages.hosts import Cordon, Maintenance
 from mesos_actor.protocol.messages.values import AgentInfo, Condition, FrameworkInfo
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
@@ -48,6 +49,7 @@ class MasterRow(Value, frozen=True):
     """When it became the leader."""
     conditions: Few[Condition] = ()
     """Current problems of the masters."""
+    maintenance: Maintenance = Maintenance()
 
 
 class RoleRow(Value, frozen=True):
@@ -66,7 +68,7 @@ class AgentRow(Value, frozen=True):
     """`active`, `disconnected`, `recovering` (in the registry, but not yet re-registered with this leader),
     `unreachable` or `gone`."""
     ready: bool = True
-    """False: it takes no tasks now, because of one of its conditions."""
+    """False: it takes no tasks now, because of a condition, a cordon or maintenance."""
     registered_us: int = 0
     """When it first registered with this leader. 0: not yet."""
     reregistered_us: int = 0
@@ -75,6 +77,10 @@ class AgentRow(Value, frozen=True):
     """When it became unreachable or gone."""
     conditions: Few[Condition] = ()
     """Their times are on the leader's clock."""
+    cordon: Cordon | None = None
+    drained: bool = False
+    answers: Many[tuple[Id[FrameworkId], Id[str], int]] = ()
+    """`(framework, ACCEPT or DECLINE or UNKNOWN, time_us)` for each inverse offer."""
 
 
 class FrameworkRow(Value, frozen=True):

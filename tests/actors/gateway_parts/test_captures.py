@@ -41,7 +41,6 @@ KEYED = (
 DIFFERENCES = (
     ("QUOTA|/quota", "", "There is no quota yet"),
     ("", "^(config|cpus|info): none", "These are parts of a quota"),
-    ("_MAINTENANCE", "", "No maintenance can be planned yet"),
     ("logging/toggle.*duration|SET_LOGGING", "", "The level of the log cannot be changed"),
     ("version.jsonp", "^text", "It was built another day"),
     ("", "git_(sha|tag)", "This program does not know its commit"),

@@ -13,7 +13,6 @@ from mesos_actor.protocol.task_state import TaskState
 from tests.actors.gateway_cluster import Cluster
 
 SUBSCRIBE = b'{"type":"SUBSCRIBE"}'
-WINDOW = {"machine_ids": [{"hostname": "h"}], "unavailability": {"start": {"nanoseconds": 1}}}
 
 
 @pytest.fixture
@@ -108,7 +107,6 @@ def test_an_agent_is_marked_gone_by_the_master(cluster: Cluster) -> None:
     ("kind", "payload", "status"),
     [
         ("UPDATE_MAINTENANCE_SCHEDULE", {"schedule": {}}, 200),
-        ("UPDATE_MAINTENANCE_SCHEDULE", {"schedule": {"windows": [WINDOW]}}, 501),
         ("STOP_MAINTENANCE", {"machines": [{"hostname": "h"}]}, 400),
         ("UPDATE_QUOTA", {}, 200),
         ("UPDATE_QUOTA", {"quota_configs": [{"role": "q"}]}, 501),
@@ -116,7 +114,6 @@ def test_an_agent_is_marked_gone_by_the_master(cluster: Cluster) -> None:
         ("REMOVE_QUOTA", {"role": "q"}, 400),
         ("SET_LOGGING_LEVEL", {"level": 1, "duration": {"nanoseconds": 1}}, 501),
         ("UNKNOWN", {}, 501),
-        ("DRAIN_AGENT", {"agent_id": {"value": "AGENT"}}, 501),
         ("REACTIVATE_AGENT", {"agent_id": {"value": "AGENT"}}, 400),
         ("RESERVE_RESOURCES", {"agent_id": {"value": "AGENT"}, "resources": []}, 501),
         ("GROW_VOLUME", {"volume": {"name": "d", "type": "SCALAR"}, "addition": {"name": "d", "type": "SCALAR"}}, 400),

@@ -1,0 +1,220 @@
+"""Commands that take hosts out of service: cordon, drain, uncordon, maintenance."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from typing import Annotated
+
+import typer
+
+from mesos_actor.actors.schedulers.task_shape import duration_ms
+from mesos_actor.apps.cli.events import agents_named, holder_text, local_time, poll
+from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, printable
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.hosts import (
+    ChangeMaintenance,
+    CordonAgent,
+    Drain,
+    MachineId,
+    Maintenance,
+    MaintenanceWindow,
+    UncordonAgent,
+)
+from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.validation.hosts import check_maintenance, is_ip
+
+Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
+Machines = Annotated[list[str], typer.Argument(metavar="HOST...", help="Host names or IP addresses.")]
+Reason = Annotated[str, typer.Option(metavar="TEXT", help="Shown by why and events.")]
+Cluster = tuple[str, str, bool, float]
+"""The values of --masters, --key-dir, --insecure and --timeout."""
+
+MACHINES = (
+    Column("HOST", "hostname"),
+    Column("IP", "ip"),
+    Column("MODE", "mode"),
+    Column("START", lambda row: local_time(row["start_ns"] // 1_000)),
+    Column(
+        "END", lambda row: local_time((row["start_ns"] + row["duration_ns"]) // 1_000) if row["duration_ns"] else ""
+    ),
+    Column("AGENTS", "agents"),
+    Column("ANSWERS", lambda row: [f"{name}:{answer}" for name, answer in row["answers"].items()]),
+)
+ACTIONS = {
+    "cancel": "Remove hosts from the schedule.",
+    "down": "Start the maintenance of scheduled hosts: kill all their tasks and stop their agents. Drain them first.",
+    "up": "End the maintenance of hosts and remove them from the schedule. Their agents may be started again.",
+}
+
+
+def register(app: typer.Typer) -> None:
+    """Add this module's commands."""
+    for command in (cordon, drain, uncordon):
+        app.command()(command)
+    maintenance = typer.Typer(help="Plan maintenance, and take hosts down and up.", no_args_is_help=True)
+    maintenance.command()(schedule)
+    maintenance.command("list")(list_machines)
+    for action, text in ACTIONS.items():
+        maintenance.command(action, help=text)(_machine_command(action))
+    app.add_typer(maintenance, name="maintenance")
+
+
+def _agents(cluster: Cluster, host: str) -> list[Row]:
+    from mesos_actor.runtime.client import query
+
+    found = [row for row in agents_named(query(*cluster, "agents", {}), host) if row["state"] != "gone"]
+    if not found:
+        fail(f"there is no host or agent {host!r}, or it is gone; see: mesos-actor agents")
+    return found
+
+
+def _cordon(cluster: Cluster, host: str, reason: str, how: Drain | None) -> list[Row]:
+    from mesos_actor.runtime.client import new_id, order
+
+    agents = _agents(cluster, host)
+    for agent in agents:
+        order(*cluster, CordonAgent(new_id(), agent["agent_id"], reason, how))
+        print(f"{_name(agent)}: {'draining' if how else 'cordoned'}", flush=True)
+    return agents
+
+
+def _name(agent: Row) -> str:
+    return printable(f"{agent['hostname']} ({agent['agent_id']})")
+
+
+def cordon(
+    host: Host,
+    reason: Reason = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """Start no new tasks on a host. Running tasks stay."""
+    _cordon((masters, key_dir, insecure, timeout), host, reason, None)
+
+
+def drain(
+    host: Host,
+    deadline: Annotated[str, typer.Option(metavar="DURATION", help="Let tasks run this long, such as 10m.")] = "0s",
+    force: Annotated[
+        bool, typer.Option("--force", help="At the deadline, kill all tasks, even below a service's minimum.")
+    ] = False,
+    max_grace: Annotated[str, typer.Option(metavar="DURATION", help="Limit the time from TERM to KILL.")] = "",
+    mark_gone: Annotated[bool, typer.Option("--mark-gone", help="Remove the agent for good once it is empty.")] = False,
+    watch: Annotated[bool, typer.Option("--watch", help="Show the progress until the host is empty.")] = False,
+    reason: Reason = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """Cordon a host and move its tasks away.
+
+    Services start replacements first and keep their min_instances. Python calls finish. Other tasks are killed at the
+    deadline; batches run them again and count no retry. The drain continues if this command ends.
+    """
+    cluster = (masters, key_dir, insecure, timeout)
+    grace_ms = duration_ms(max_grace, "--max-grace") if max_grace else -1
+    agents = _cordon(cluster, host, reason, Drain(duration_ms(deadline, "--deadline"), grace_ms, mark_gone, force))
+    for agent in agents if watch else ():
+        _watch(cluster, agent, mark_gone)
+
+
+def _watch(cluster: Cluster, agent: Row, until_gone: bool) -> None:
+    shown, name = "", _name(agent)
+
+    def show(rows: Sequence[Row]) -> str | None:
+        nonlocal shown
+        if not rows or rows[0]["mode"] not in ("draining", "drained", "down"):
+            raise InvalidInput(f"{name}: the drain was cancelled; see: mesos-actor events --agent {agent['agent_id']}")
+        host, *holders = rows
+        if host["state"] == "gone" or (host["mode"] == "drained" and not until_gone):
+            print(f"{name}: drained{', and marked gone' if host['state'] == 'gone' else ''}")
+            return None
+        if host["state"] == "unreachable":
+            raise InvalidInput(f"{name} is unreachable, so tasks may still run there; it is drained when it returns")
+        left = f"{sum(row['tasks'] for row in holders)} tasks left" if host["state"] == "active" else host["state"]
+        if (text := "\n".join((f"{name}: {left}", *map(holder_text, holders)))) != shown:
+            print(shown := text, flush=True)
+        return ""
+
+    poll(cluster, "why", {"agent_id": agent["agent_id"]}, show)
+
+
+def uncordon(
+    host: Host, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
+) -> None:
+    """Reactivate a host: end its cordon or drain, so that it gets tasks again."""
+    from mesos_actor.runtime.client import new_id, order
+
+    for agent in _agents((masters, key_dir, insecure, timeout), host):
+        if agent.get("cordon"):
+            order(masters, key_dir, insecure, timeout, UncordonAgent(new_id(), agent["agent_id"]))
+        print(f"{_name(agent)}: {'uncordoned' if agent.get('cordon') else 'was not cordoned'}")
+
+
+def schedule(
+    hosts: Machines,
+    start: Annotated[str, typer.Option(metavar="TIME", help="2030-01-31T22:00, or a delay such as 2h.")] = "0s",
+    duration: Annotated[str, typer.Option(metavar="DURATION", help="Such as 30m. Without it: indefinite.")] = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """Announce maintenance to the frameworks that use these hosts. No task is stopped: use drain for that."""
+    from mesos_actor.runtime.client import new_id, order, query
+
+    period = Unavailability(_start_ns(start), duration_ms(duration, "--duration") * 1_000_000 if duration else None)
+    windows = (MaintenanceWindow(tuple(MachineId(ip=one) if is_ip(one) else MachineId(one) for one in hosts), period),)
+    check_maintenance(Maintenance(windows))
+    order(masters, key_dir, insecure, timeout, ChangeMaintenance(new_id(), "add", windows))
+    print(f"{', '.join(hosts)}: maintenance from {local_time(period.start_ns // 1_000)}")
+    for row in query(masters, key_dir, insecure, timeout, "maintenance", {}):
+        if (name := row["hostname"] or row["ip"]) in hosts and not row["agents"]:
+            note(f"mesos-actor: no agent runs on {name} now; see: mesos-actor agents")
+
+
+def _start_ns(text: str) -> int:
+    if "-" not in text:
+        return time.time_ns() + duration_ms(text, "--start") * 1_000_000
+    try:
+        return round(datetime.fromisoformat(text).timestamp()) * 1_000_000_000
+    except ValueError:
+        raise InvalidInput(f"--start: cannot read {text!r}; write 2030-01-31T22:00, or a delay such as 2h") from None
+
+
+def list_machines(
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """The maintenance schedule, with the frameworks' answers to its inverse offers."""
+    from mesos_actor.runtime.client import query
+
+    print_rows(query(masters, key_dir, insecure, timeout, "maintenance", {}), MACHINES, as_json, "no maintenance")
+
+
+def _machine_command(action: str) -> Callable[..., None]:
+    def command(
+        hosts: Machines, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
+    ) -> None:
+        from mesos_actor.runtime.client import new_id, order, query
+
+        rows = query(masters, key_dir, insecure, timeout, "maintenance", {})
+        machines: list[MachineId] = []
+        for host in hosts:
+            found = [row for row in rows if host and host.lower() in (row["hostname"].lower(), row["ip"])]
+            if not found:
+                fail(f"{host!r} is not in the maintenance schedule; see: mesos-actor maintenance list")
+            machines += (MachineId(row["hostname"], row["ip"]) for row in found)
+        order(masters, key_dir, insecure, timeout, ChangeMaintenance(new_id(), action, machines=tuple(machines)))
+        print(f"{', '.join(hosts)}: {'cancelled' if action == 'cancel' else action}")
+
+    return command

@@ -1,0 +1,33 @@
+"""The entries of the cluster's event journal."""
+
+from __future__ import annotations
+
+from mesos_actor.protocol.messages.base import Value
+
+EVENT_KINDS = {
+    "cluster": (
+        *("leader-elected", "weight-set", "maintenance-changed", "agent-added", "agent-disconnected"),
+        *("agent-reconnected", "agent-unreachable", "agent-gone", "agent-not-ready", "agent-ready"),
+        *("agent-cordoned", "agent-draining", "agent-drained", "agent-uncordoned"),
+    ),
+    "frameworks": ("framework-subscribed", "framework-disconnected", "framework-removed"),
+    "tasks": ("task-refused", "task-failed", "task-killed", "task-lost"),
+}
+"""The kinds of events by topic. Each topic has its own limit, so failing tasks cannot evict the events of hosts."""
+TOPIC_OF = {kind: topic for topic, kinds in EVENT_KINDS.items() for kind in kinds}
+MAX_EVENTS = 1_000
+"""Events kept per topic; the oldest is evicted."""
+
+
+class ClusterEvent(Value, frozen=True):
+    """A change in the cluster, with its cause. Ids that do not apply are empty."""
+
+    position: tuple[int, int]
+    """The leader's term, and the event's number in that term. Positions order all events of a cluster."""
+    time_us: int
+    kind: str
+    cause: str = ""
+    agent_id: str = ""
+    hostname: str = ""
+    framework_id: str = ""
+    task_id: str = ""

@@ -213,7 +213,7 @@ class Framework(Callbacks):
         self._driving().decline(_as_offers(offers), _ms("refuse_s", refuse_s), why)
 
     def answer_inverse_offer(self, offer: InverseOffer, accept: bool) -> None:
-        """Tell operators, at most once, whether the agent can be vacated in time; see `mesos-actor maintenance list`."""
+        """Tell operators, at most once, whether the agent can be vacated in time; see `maintenance list`."""
         self._driving().answer_inverse_offer(offer.agent_id, accept)
 
     def revive(self, roles: Iterable[str] = ()) -> None:

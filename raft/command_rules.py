@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from mesos_actor.protocol.ids import FrameworkId, Principal
 from mesos_actor.protocol.messages.registry import (
+    FIRST_VERSION,
     AdmitFramework,
     Command,
     FrameworkRecord,
@@ -14,11 +15,22 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.raft.accounts import size_of
+from mesos_actor.raft.segment import MAX_COMMAND_BYTES
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""
 MAX_INFO_BYTES = 64 << 10
 """The maximum size of a FrameworkInfo."""
+
+
+def entry_error(command: Command, version: int, size_bytes: int) -> str | None:
+    """Why the command must not enter a log whose readers know the rules up to `version`, or None."""
+    kind = type(command).__name__
+    if FIRST_VERSION.get(type(command), 1) > version:
+        return f"{kind} needs this release on every master: upgrade or start the others"
+    if size_bytes > MAX_COMMAND_BYTES:
+        return f"{kind} has {size_bytes} bytes; at most {MAX_COMMAND_BYTES} can be kept"
+    return None
 
 
 def size_error(command: Command) -> str | None:

@@ -32,7 +32,6 @@ from mesos_actor.protocol.messages.raft import (
     Vote,
 )
 from mesos_actor.protocol.messages.registry import (
-    FIRST_VERSION,
     Committed,
     Following,
     FoundCluster,
@@ -46,8 +45,9 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.raft import operator_requests
+from mesos_actor.raft.command_rules import entry_error
 from mesos_actor.raft.files import Files
-from mesos_actor.raft.log import MAX_COMMAND_BYTES, write_identity
+from mesos_actor.raft.log import write_identity
 from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.raft.open_directory import Start, names_of, open_directory
 from mesos_actor.raft.progress import Clocks
@@ -380,9 +380,6 @@ class RegistryPort:
         elif message.term != term:
             text = f"Proposed in term {message.term}, but it is term {term}"
             self._refuse(sender, message.operation_id, "stale-term", text)
-        elif FIRST_VERSION.get(type(message.command), 1) > replica.members.version:
-            text = f"{type(message.command).__name__} needs this release on every master: upgrade or start the others"
-            self._refuse(sender, message.operation_id, "invalid", text)
         elif replica.leadership.transferring or len(self._pending) >= MAX_PENDING:
             text = f"{len(self._pending)} proposals wait, or the lead is being given away; ask again"
             self._refuse(sender, message.operation_id, "full", text)
@@ -396,10 +393,7 @@ class RegistryPort:
                 message.principal,
             )
             data = encode_proposal(proposal)
-            if len(data) > MAX_COMMAND_BYTES:
-                text = (
-                    f"{type(message.command).__name__} has {len(data)} bytes; at most {MAX_COMMAND_BYTES} can be kept"
-                )
+            if text := entry_error(proposal.command, proposal.version, len(data)):
                 self._refuse(sender, message.operation_id, "invalid", text)
             else:
                 self._pending[replica.submit(data)] = (term, message.operation_id, sender)

@@ -15,6 +15,7 @@ from mesos_actor.simulation.checks.agent_api import AGENT_API
 from mesos_actor.simulation.checks.base import STANDARD, ClusterInvariant, Watch
 from mesos_actor.simulation.checks.batches import BATCHES
 from mesos_actor.simulation.checks.history import HISTORY
+from mesos_actor.simulation.checks.hosts import CordonsAreRespected
 from mesos_actor.simulation.checks.intruder import INTRUSION
 from mesos_actor.simulation.checks.machines import MACHINES
 from mesos_actor.simulation.checks.orders import ORDERS
@@ -34,6 +35,7 @@ ALONE_US = 5_000
 INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY),
     *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, GroupsShareTheirFate),
+    CordonsAreRespected,
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""
 

@@ -5,7 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -44,25 +45,27 @@ def runs_in(directory: Path) -> Runs:
     return runs
 
 
-def judge(histories: Sequence[History], runs: Runs) -> RunVerdict:
-    """Check all histories and return the combined verdict."""
+def judge(histories: Sequence[History], runs: Runs, drained: Collection[str] = ()) -> RunVerdict:
+    """Check all histories and return the combined verdict. Tasks on the agents in `drained` may have been killed."""
     verdict = RunVerdict()
+    judge_ledger: Callable[[RunVerdict, History, Runs], None] = partial(_judge_ledger, drained=drained)
     for history in histories:
-        {"ledger": _judge_ledger, "batch": _judge_batch, "service": _judge_service}[history.kind](
-            verdict, history, runs
-        )
+        {"ledger": judge_ledger, "batch": _judge_batch, "service": _judge_service}[history.kind](verdict, history, runs)
     return verdict
 
 
 # -- frameworks -------------------------------------------------------------------------------------------------------
 
 
-def _judge_ledger(verdict: RunVerdict, history: History, runs: Runs) -> None:
+def _judge_ledger(verdict: RunVerdict, history: History, runs: Runs, drained: Collection[str]) -> None:
     """Check that one attempt of every job ran to completion."""
     settled: dict[int, bool] = {}
     for task_id, record in history.tasks.items():
         job, _ = parts(task_id)
-        _judge_task(verdict, task_id, record, runs(task_id), {exit_status(job)}, forgiving=False)
+        killed = any(told.state is TaskState.KILLED for told in record.told)
+        _judge_task(
+            verdict, task_id, record, runs(task_id), {exit_status(job)}, forgiving=killed and record.agent in drained
+        )
         told = record.settled()
         settled[job] = settled.get(job, False) or (told is not None and told.says_it_ran)
     verdict.lost += [f"job {job} of {history.name} never ran to its end" for job, well in settled.items() if not well]

@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from mesos_actor.apps.chaos import hosts
+from mesos_actor.apps.chaos.drains import HostOperator
 from mesos_actor.apps.chaos.faults import WEIGHTS, Fault, Faults, has_history
 from mesos_actor.apps.chaos.flood import make_key
 from mesos_actor.apps.chaos.judge import judge, runs_in
@@ -63,14 +64,15 @@ class Options:
     seed: int = field(default_factory=lambda: random.randrange(1_000_000))
     keep: Path | None = None
     """Logs and state are left here. None: in a temporary directory, which is removed when all is well."""
+    drain: bool = False
 
     def check(self) -> None:
         if not 1 <= self.masters <= MAX_MASTERS or self.masters % 2 == 0:
             raise InvalidInput(f"--masters {self.masters}: give an odd number from 1 to {MAX_MASTERS}")
         if not 1 <= self.agents <= MAX_AGENTS:
             raise InvalidInput(f"--agents {self.agents}: give a number from 1 to {MAX_AGENTS}")
-        if not self.faults() and not self.flood:
-            options = "--kill, --pause, --cut, --disk-full, --bit-rot, --flood, --clone"
+        if not self.faults() and not self.flood and not self.drain:
+            options = "--kill, --pause, --cut, --disk-full, --bit-rot, --flood, --clone, --drain"
             raise InvalidInput(f"no fault is asked for: give some of {options}")
         if self.kills and not self.kill:
             raise InvalidInput(f"--kills {self.kills}: nothing is killed without --kill")
@@ -106,6 +108,7 @@ class Chaos:
         self.leads = Leads([(part.name, part.log) for part in self.masters])
         chosen = options.faults()
         self.faults = Faults(self.parts, self.leads, self.rng, chosen, self.host_of, self.disk_of)
+        self.operator = HostOperator(random.Random(options.seed), self.faults.done)
         self.processes.make_keys()
         self.weights = Weights(self.addresses, self.keys, ROLES, self.rng)
 
@@ -202,6 +205,7 @@ class Chaos:
         if flooder is not None:
             flooder.start()
             self.faults.done["flood masters"] = 1
+        operating = asyncio.create_task(self.operator.run(self.weights.clients[0])) if options.drain else None
         began_s = told_s = time.monotonic()
         while self.faults.killed < options.kills if options.kills else time.monotonic() - began_s < options.duration_s:
             if self.faults.chosen:
@@ -218,6 +222,9 @@ class Chaos:
         if flooder is not None:
             flooder.kill()
         await self.faults.repaired()
+        if operating is not None:
+            self.operator.over = True
+            await operating
 
     # -- afterwards ---------------------------------------------------------------------------------------------------
 
@@ -265,7 +272,7 @@ class Chaos:
         for framework in self.frameworks:
             path = self.directory / f"{framework.name}.history"
             histories += read_histories(path) if path.exists() else []
-        self.findings.verdict = judge(histories, runs_in(self.directory))
+        self.findings.verdict = judge(histories, runs_in(self.directory), self.operator.drained)
         self.findings.history = self.weights.history
         self.findings.register_errors = register_errors(self.weights.history)
         with open(self.directory / "weights.jsonl", "wb") as file:

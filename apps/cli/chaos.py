@@ -69,6 +69,7 @@ def chaos(
     clone: Annotated[
         bool, typer.Option("--clone", help="Have copies of agents' work directories begin beside them.")
     ] = False,
+    drain: Annotated[bool, typer.Option("--drain", help="Cordon and drain hosts, and plan maintenance.")] = False,
     masters: Annotated[int, typer.Option(metavar="N", help="How many masters, an odd number.", parser=whole(1))] = 3,
     agents: Annotated[int, typer.Option(metavar="N", help="How many agents.", parser=whole(1))] = 3,
     seed: Annotated[
@@ -87,8 +88,8 @@ def chaos(
     service, and frameworks that remember everything keep it busy meanwhile. Afterwards what they were told is compared
     with what their tasks did: no task may be lost, run twice or be told wrongly, no acknowledged write may be lost, no
     term may have two leaders. The exit status is 0 when all is well, 1 when something is not. Logs and state are kept
-    then, or with --keep. Without any of --kill, --pause, --cut, --disk-full, --bit-rot, --flood, --clone everything is
-    killed.
+    then, or with --keep. Without any of --kill, --pause, --cut, --disk-full, --bit-rot, --flood, --clone, --drain
+    everything is killed.
 
     \b
     Examples:
@@ -102,13 +103,17 @@ def chaos(
     from mesos_actor.apps.chaos.run import chaos as run
 
     if kill is None:
-        killed = frozenset() if pause or cut or disk_full or bit_rot or flood or clone else frozenset(KINDS.values())
+        killed = (
+            frozenset()
+            if pause or cut or disk_full or bit_rot or flood or clone or drain
+            else frozenset(KINDS.values())
+        )
     else:
         killed = _kinds(kill)
     options = Options(
         _duration_s(duration), kills or 0, killed, pause, cut, disk_full, bit_rot, flood, clone, masters, agents
     )
-    options.keep = keep
+    options.keep, options.drain = keep, drain
     if seed is not None:
         options.seed = seed
     options.check()

@@ -69,6 +69,8 @@ class NoCopyEndedTooSoon(ClusterInvariant):
             return
         if state.trial.stopped and message.task_id in state.leaving:
             return  # a successor that never became a copy: its update has failed
+        if message.agent_id in state.draining and state.running >= state.spec.minimum:
+            return  # a drain may stop copies above the minimum
         ran, this = self._ran.get((message.framework_id, copy), {}), int(generation)
         if ran.get(this) and not any(other > this or runs for other, runs in ran.items() if other != this):
             self._broken = f"{host} ends {message.task_id}, and no other task of copy {index} has run"

@@ -10,10 +10,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role
+from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.registry import (
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
+    AppendEvents,
     ClusterRecord,
     CollectRecords,
     Command,
@@ -23,6 +25,8 @@ from mesos_actor.protocol.messages.registry import (
     MemberRecord,
     RemoveFramework,
     ReplaceMember,
+    SetCordon,
+    SetMaintenance,
     SetWeight,
     UpdateAgent,
     UpdateFramework,
@@ -32,6 +36,7 @@ from mesos_actor.protocol.messages.registry import (
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import registry_state as registry
+from mesos_actor.raft.command_rules import entry_error
 from mesos_actor.raft.registry_records import RegistryState
 from mesos_actor.raft.registry_state import Applied, NotApplied, apply
 
@@ -50,6 +55,9 @@ ANY: tuple[Any, ...] = (
     MarkGone(S0, 1),
     SetWeight(Role("r"), 1),
     CollectRecords(1),
+    SetCordon(S0, None),
+    SetMaintenance("replace"),
+    AppendEvents("tasks", ()),
 )
 
 
@@ -534,3 +542,15 @@ def test_accounts_add_up_whatever_happens(commands: list[Any], version: int) -> 
     assert {p: (a.live, a.removed) for p, a in again.accounts.of.items()} == {
         p: (a.live, a.removed) for p, a in s.accounts.of.items()
     }
+
+
+def test_the_journal_is_bounded_and_takes_no_event_twice() -> None:
+    s, events = state(), tuple(ClusterEvent((1, n), 0, "task-failed") for n in range(MAX_EVENTS + 5))
+    apply(s, AppendEvents("tasks", events[:-2]))
+
+    assert done(apply(s, AppendEvents("tasks", events[-9:]))).events == events[5:]
+
+
+def test_a_new_command_waits_until_every_master_can_read_it() -> None:
+    assert "upgrade" in str(entry_error(SetCordon(S0, None), 2, 10))
+    assert entry_error(SetCordon(S0, None), 3, 10) is entry_error(MarkGone(S0, 1), 1, 10) is None

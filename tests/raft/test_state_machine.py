@@ -42,6 +42,9 @@ COMMANDS = (
     "UpdateFramework",
     "RemoveFramework",
     "SetWeight",
+    "SetCordon",
+    "SetMaintenance",
+    "AppendEvents",
     "CollectRecords",
 )
 KNOWN = {

@@ -577,7 +577,7 @@ def test_old_unreachable_agents_and_removed_frameworks_are_forgotten() -> None:
 
     world.advance(4 * 3_600_000)
 
-    assert list(world.kept) == ["starts", "cluster"]
+    assert list(world.kept) == ["starts", "cluster", "events/cluster", "events/frameworks"]
     assert (world.master.cluster.inactive_agents, world.master.cluster.removed) == ({}, {})
 
 

@@ -238,7 +238,7 @@ def test_a_deadline_goes_on_counting_across_leaders() -> None:
 
 
 def test_a_framework_that_is_back_in_time_is_written_nothing_about() -> None:
-    world = World()
+    world = World(MasterSettings(event_write_delay_ms=0))
     framework_id = world.framework("f", failover_ms=20 * MINUTE_MS)
     world.start()
     index = world.registry.index

@@ -1,0 +1,215 @@
+"""Cordons, drains, maintenance, the event journal and `why` in a simulated cluster."""
+
+from __future__ import annotations
+
+import json
+import random
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.master_parts.drains import Drains
+from mesos_actor.actors.master_parts.entries import AgentEntry
+from mesos_actor.actors.schedulers.batch import Batch
+from mesos_actor.actors.schedulers.service import Service
+from mesos_actor.actors.schedulers.service_drain import MovableService
+from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
+from mesos_actor.protocol.messages.registry import AppendEvents, Propose
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+
+
+def start(agents: int = 2, **more: Any) -> SimCluster:
+    return cluster(agents, master={"event_write_delay_ms": 1_000}, **more)
+
+
+def serve(sim: SimCluster, instances: int, **fields: Any) -> SimFramework:
+    spec = service_spec({"name": "web", "command": ["sleep", "99999"], "instances": instances, "cpus": 1} | fields)
+    sim.run(3)
+    added = sim.add_framework(lambda: Service(spec))
+    sim.until(lambda: sum(load(sim)) == instances)
+    sim.run(10)
+    return added
+
+
+def submit(sim: SimCluster, kind: type[Batch] = Batch, **fields: Any) -> SimFramework:
+    spec = batch_spec({"name": "b", "task": [{"name": "t", "command": ["sleep", "20"], "cpus": 1} | fields]})
+    added = sim.add_framework(lambda: kind(spec))
+    sim.run(3)
+    return added
+
+
+def load(sim: SimCluster) -> list[int]:
+    return [len(agent.running()) for agent in sim.agents]
+
+
+def drain(sim: SimCluster, number: int = 0, **fields: Any) -> None:
+    agent_id = sim.agents[number].agent_id
+    sim.clients.ask(lambda operation: CordonAgent(operation, agent_id, "new disk", Drain(**fields)))
+
+
+def uncordon(sim: SimCluster, number: int = 0) -> None:
+    sim.clients.ask(lambda operation: UncordonAgent(operation, sim.agents[number].agent_id))
+
+
+def fewest(sim: SimCluster, for_s: float) -> int:
+    """Run, and return the lowest number of containers after any event."""
+    counts, end_s = [], sim.now_s + for_s
+
+    def is_over() -> bool:
+        counts.append(sum(load(sim)))
+        return sim.now_s >= end_s
+
+    sim.until(is_over, for_s + 10)
+    return min(counts)
+
+
+def rows(sim: SimCluster, what: str, after: str = "", **match: str) -> list[Any]:
+    results: list[Any] = []
+    sim.world.listen(QueryResult, lambda _host, message: results.append(message))
+    sim.clients.ask(lambda operation: None if results else Query(operation, what, match, after))
+    sim.until(lambda: bool(results))
+    return [json.loads(row) for row in results[0].rows]
+
+
+def fail_over(sim: SimCluster) -> None:
+    sim.masters[0].crash()
+    sim.masters[0].start()
+    sim.run(10)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_service_keeps_all_copies_through_a_drain_and_crashes(seed: int) -> None:
+    sim, rng = start(3, masters=3, seed=seed), random.Random(seed)
+    service = serve(sim, 6)
+    assert load(sim)[0]
+    victims: list[Any] = [sim.leading_host(), service, rng.choice(sim.agents)]
+
+    drain(sim)
+    for victim in rng.sample(victims, 3):
+        assert fewest(sim, rng.uniform(0, 2)) >= 6
+        victim.crash()
+        assert fewest(sim, rng.uniform(0, 1)) >= 6
+        victim.start()
+
+    assert fewest(sim, 30) == 6
+    assert (load(sim)[0], sum(load(sim))) == (0, 6)
+    assert rows(sim, "agents", hostname="host0")[0]["mode"] == "drained"
+    sim.check()
+
+
+@pytest.mark.parametrize(
+    ("fields", "how", "left"),
+    [
+        ({}, {}, 8),
+        ({"min_instances": 6}, {}, 6),
+        ({"min_instances": 6}, {"deadline_ms": 100_000}, 8),
+        ({"update": {"order": "stop-first"}}, {}, 7),
+        ({}, {"force": True}, 4),
+    ],
+)
+def test_without_room_a_drain_stops_at_the_minimum(fields: Any, how: Any, left: int) -> None:
+    sim = start()
+    serve(sim, 8, **fields)
+
+    drain(sim, **how)
+    assert fewest(sim, 30) == left
+
+    sim.add_agent()
+    assert (fewest(sim, 60), load(sim)) == (left, [0, 4, 4])
+    sim.check()
+
+
+def test_a_cancelled_drain_leaves_the_copies_in_place() -> None:
+    sim = start(1)
+    service = serve(sim, 4)
+    drain(sim)
+    sim.run(10)
+    assert rows(sim, "why", framework_id=service.framework_id)[1]["advice"] == "mesos-actor uncordon host0"
+
+    uncordon(sim)
+
+    assert (fewest(sim, 20), sim.agents[0].survivors.launches, service.framework.state.moving) == (4, 4, {})
+
+
+class Attended(Batch):
+    killed_fails = True
+
+
+@pytest.mark.parametrize(("kind", "deadline_ms", "launches"), [(Batch, 0, 12), (Attended, 0, 12), (Batch, 30_000, 8)])
+def test_a_drain_uses_no_retry_of_a_batch(kind: type[Batch], deadline_ms: int, launches: int) -> None:
+    sim = start()
+    batch = submit(sim, kind, instances=8, retries=0)
+
+    drain(sim, deadline_ms=deadline_ms, mark_gone=True)
+    sim.until(lambda: batch.ended, 100)
+    sim.run(2)
+
+    assert batch.framework.state.outcome == "finished"
+    assert sum(agent.survivors.launches for agent in sim.agents) == launches
+    assert rows(sim, "events", kind="agent-gone")[0]["cause"] == "its drain is complete"
+    sim.check()
+
+
+def test_the_journal_and_the_drain_survive_a_failover() -> None:
+    sim = start(1)
+    submit(sim)
+    drain(sim)
+    sim.run(12)
+    before = rows(sim, "events")
+    assert [row["kind"] for row in before[-3:]] == ["agent-draining", "task-killed", "agent-drained"]
+    assert "new disk" in before[-3]["cause"] and "its agent is draining" in before[-2]["cause"]
+
+    fail_over(sim)
+
+    new = rows(sim, "events", before[-1]["position"])
+    assert [row["kind"] for row in new] == ["leader-elected", "framework-subscribed"]
+    assert (rows(sim, "events"), load(sim)) == (before + new, [0])
+    uncordon(sim)
+    sim.until(lambda: load(sim) == [1])
+
+
+def test_tasks_that_finish_cause_no_registry_write() -> None:
+    sim = start(1)
+    submit(sim, instances=40, command=["sleep", "5"])
+    sim.run(10)
+    writes: list[Message] = []
+    sim.world.listen(Propose, lambda _host, message: writes.append(message))
+
+    sim.run(30)
+    assert (writes, sim.agents[0].survivors.launches > 30) == ([], True)
+
+    drain(sim)
+    sim.run(5)
+    appends = [one.command for one in writes if isinstance(one, Propose) and isinstance(one.command, AppendEvents)]
+    assert [len(one.events) for one in appends if one.topic == "tasks"] == [4]
+
+
+@pytest.mark.parametrize(("cpus", "advice"), [(3, "free cpus:2, or add an agent; web ("), (9, "it lacks cpus:5")])
+def test_why_names_what_is_missing_and_who_holds_it(cpus: int, advice: str) -> None:
+    sim = start(1)
+    serve(sim, 3)
+    batch = submit(sim, cpus=cpus)
+
+    assert advice in rows(sim, "why", framework_id=batch.framework_id)[1]["advice"]
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "text"),
+    [
+        (AgentEntry, "ready", True, "which is cordoned"),
+        (Drains, "_handles_drains", lambda *_: False, "does not allow"),
+        (MovableService, "_settle", lambda self, old, _now, kills: self._dismiss(old, kills), "no other task"),
+    ],
+)
+def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, bug: Any, text: str) -> None:
+    sim = start(1)
+    serve(sim, 2)
+    monkeypatch.setattr(owner, name, bug)
+    drain(sim)
+
+    with pytest.raises(InvariantViolation, match=text):
+        sim.run(20)

@@ -43,6 +43,7 @@ def status_of(
         agent_id=task.agent_id,
         executor_id=task.executor_id,
         container_id=task.container_id,
+        healthy=task.healthy if state is TaskState.RUNNING else None,
         timestamp_us=now_us,
         unreachable_since_us=unreachable_since_us,
         killed_by=DRAIN if state is TaskState.KILLED and task.history[-1][3].endswith(DRAINED) else Principal(""),

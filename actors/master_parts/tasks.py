@@ -58,6 +58,8 @@ class Tasks:
             freed, is_next = self.cluster.observe(task, status, latest, ctx.now_us)
             if status.state in _UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
                 self.journal.task_ended(ctx, agent, task)
+            if message.latest_healthy is not None:
+                task.healthy = message.latest_healthy
             if freed:
                 self.offers.want_allocation(ctx)
             if not is_next:

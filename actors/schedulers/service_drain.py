@@ -36,8 +36,16 @@ class MovableService(ServiceState):
 
     @property
     def running(self) -> int:
-        covered = (old for old in self.moving.values() if not self.copies[old.index].running_since_us)
-        return super().running + sum(bool(old.running_since_us) for old in covered)
+        return super().running + sum(copy.task_id not in self.unready for copy in self._covered())
+
+    @property
+    def ready(self) -> int:
+        return super().ready + len(self._covered())
+
+    def _covered(self) -> list[Copy]:
+        """The slots in which only the predecessor is ready."""
+        slots = (self.copies[old.index] for old in self.moving.values() if old.running_since_us)
+        return [copy for copy in slots if not copy.running_since_us]
 
     def launched(self) -> list[tuple[TaskId, AgentId]]:
         return [*super().launched(), *((old.task_id, old.agent_id) for old in self.moving.values())]

@@ -26,6 +26,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "show": ("status", "agents", "frameworks", "tasks", "offers", "roles", "why", "top"),
     "events": ("events",),
     "hosts": ("cordon", "drain", "uncordon", "maintenance"),
+    "discovery": ("endpoints", "dns"),
     "masters": ("masters",),
     "registry": ("registry",),
     "simulate": ("sim", "replay"),

@@ -119,19 +119,24 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
 
 def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     task_id, framework_id = match["task_id"], match.get("framework_id")
+    found = False
     for framework in (*view.cluster.frameworks.values(), *view.cluster.completed):
         if framework_id not in (None, "", framework.framework_id):
             continue
         for group in task_groups(framework, task_id):
             for task in group:
                 if task.task_id == task_id:
+                    found = True
                     history = [
                         {"time_us": time_us, "state": state, "reason": reason, "message": message}
                         for time_us, state, reason, message in task.history
                     ]
                     yield {"kind": "task", **task_row(view, task), "history": history}
         yield from _refused(framework, task_id)
-    yield from _refused_earlier(view, {"task_id": task_id} | ({"framework_id": framework_id} if framework_id else {}))
+    wanted = {"task_id": task_id} | ({"framework_id": framework_id} if framework_id else {})
+    yield from _refused_earlier(view, wanted)
+    if not found and (events := [row for row in _recent(view, **wanted) if row["kind"] != "task-refused"]):
+        yield {"kind": "forgotten-task", "task_id": task_id, "events": events}
 
 
 def _refused_earlier(view: View, match: dict[str, str]) -> Iterator[Row]:

@@ -6,7 +6,7 @@ replaced. More malformed requests are in test_scheduler_api.py and tests/protoco
 endpoints are in test_captures.py.
 
 A missing feature has one row for all its cases: reservations and volumes. ACLs, `--roles`,
-`--root_submissions`, maintenance, draining and quota cannot be set up here, and no master redirects (docs/http.md).
+`--root_submissions` and quota cannot be set up here, and no master redirects (docs/http.md).
 """
 
 from __future__ import annotations

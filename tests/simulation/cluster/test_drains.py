@@ -151,6 +151,9 @@ def test_a_drain_uses_no_retry_of_a_batch(kind: type[Batch], deadline_ms: int, l
     assert batch.framework.state.outcome == "finished"
     assert sum(agent.survivors.launches for agent in sim.agents) == launches
     assert rows(sim, "events", kind="agent-gone")[0]["cause"] == "its drain is complete"
+    fail_over(sim)
+    for event in rows(sim, "events", kind="task-killed"):
+        assert rows(sim, "why", task_id=event["task_id"])[0]["events"] == [event]
     sim.check()
 
 

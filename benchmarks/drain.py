@@ -68,7 +68,7 @@ def measure(cluster: LocalCluster, copies: int, shutdown_delay: str) -> int:
 
     spec = {"name": "web", "instances": copies, "cpus": 0.1, "mem": 32, "ports": 1, "shutdown_delay": shutdown_delay}
     spec["shell"] = f"exec {sys.executable} -S -m http.server --bind 127.0.0.1 $PORT0"
-    spec["readiness"] = {"http": "/", "interval": "2s", "timeout": "10s"}
+    spec["readiness_check"] = {"http": "/", "interval": "2s", "timeout": "10s"}
     path = cluster.directory / "web.json"
     path.write_text(json.dumps(spec))
     run("service", "apply", str(path), "--wait")

@@ -66,6 +66,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Update,
 )
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Offer, Status, Task
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -153,7 +154,13 @@ class Bench:
             self.get(FileData(ask.operation_id, 0, 64, begun_line(task.task_id)), SANDBOX)
 
     def update(
-        self, task: Task, state: TaskState, data: bytes = b"", message: str = "", reason: Reason = Reason.NONE
+        self,
+        task: Task,
+        state: TaskState,
+        data: bytes = b"",
+        message: str = "",
+        reason: Reason = Reason.NONE,
+        **more: Any,
     ) -> list[Any]:
         self.updates += 1
         assert task.executor is not None
@@ -168,6 +175,7 @@ class Bench:
             container_id=ContainerId("w.c"),
             update_id=UpdateId(f"u{self.updates}"),
             data=data,
+            **more,
         )
         return self.get(Update(FRAMEWORK, status))
 
@@ -251,6 +259,18 @@ def test_a_call_whose_worker_died_fails_unless_retries_are_left(state: TaskState
     assert list(bench.settled) == [1]
     assert "the worker was lost on agent c0-S1" in bench.settled[1][1]
     assert "the executor has ended" in bench.settled[1][1]
+
+
+@pytest.mark.parametrize("retries", [0, 1])
+def test_a_forced_drain_uses_no_retry_and_repeats_only_repeatable_calls(retries: int) -> None:
+    bench = Bench(retries=retries)
+    bench.submit(1)
+
+    for _ in range(3 if retries else 1):
+        (task,) = bench.offer()
+        bench.update(task, TaskState.KILLED, killed_by=DRAIN)
+
+    assert list(bench.settled) == ([] if retries else [1])
 
 
 def test_a_call_whose_process_died_leaves_its_worker_in_use() -> None:

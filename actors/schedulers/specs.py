@@ -251,6 +251,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             "instances",
             "backoff",
             "backoff_max",
+            "min_instances",
             "update",
             "failover_timeout",
             "max_agent_losses",
@@ -273,6 +274,15 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Arbitrary metadata, shown by `service list --json`."""
     shutdown_delay: Amount | None = None
     """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
+    min_instances: int | None = None
+    """The healthy copies that a drain must leave. By default all; with `stop-first`, all but `update.parallel`."""
+
+    @property
+    def minimum(self) -> int:
+        """The value of `min_instances` in effect; at most `instances`."""
+        if self.min_instances is not None:
+            return min(self.min_instances, self.instances)
+        return max(0, self.instances - (self.update.parallel if self.update.order == STOP_FIRST else 0))
 
     def shutdown_delay_ms(self, where: str) -> int:
         """The shutdown delay, or its default. Raises InvalidInput."""
@@ -295,6 +305,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             duration_ms(getattr(self, field), f"{where}.{field}")
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
+        if not 0 <= (self.min_instances or 0) <= MAX_INSTANCES:
+            raise InvalidInput(f"{where}.min_instances: {self.min_instances} is not from 0 to {MAX_INSTANCES}")
 
     def check_names(self) -> None:
         """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service

@@ -70,6 +70,7 @@ class MovableService(ServiceState):
             self._forget(old)
             _move_task(old, copy)
             self.by_task[copy.task_id] = copy
+            self._keep(copy)
 
     def _vacate(self, copy: Copy, now_us: int, kills: Kills) -> None:
         if not copy.running_since_us:

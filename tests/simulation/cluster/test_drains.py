@@ -131,6 +131,9 @@ def test_a_cancelled_drain_leaves_the_copies_in_place() -> None:
     assert rows(sim, "why", framework_id=service.framework_id)[1]["advice"] == "mesos-actor uncordon host0"
 
     uncordon(sim)
+    sim.run(3)
+    service.crash()
+    service.start()
 
     assert (fewest(sim, 20), sim.agents[0].survivors.launches, service.framework.state.moving) == (4, 4, {})
 

@@ -28,6 +28,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import FrameworkOpened, FrameworkOver
 from mesos_actor.protocol.messages.http import ActorFailed, HttpGone, HttpRequest, PeerGone
 from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.protocol.senders import Sender
 
 PARTS = (Feed, Orders, EventStreams, Facts, Admission)
@@ -41,6 +42,8 @@ class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
     """Addresses of the masters, this host's master first."""
     hostname: str
     """The host name reported to clients."""
+    attributes: Attributes = Attributes()
+    """The host's attributes, which give the master's fault domain."""
 
 
 class MasterGateway(Actor):
@@ -50,7 +53,7 @@ class MasterGateway(Actor):
         self.feed = Feed(settings.masters, Mirror(), self._tell, self._is_streamed)
         self.orders = Orders(lambda: self.feed.leader)
         self.streams = EventStreams(self.feed.mirror)
-        self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname)
+        self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
         self.admission = Admission(lambda: self.feed.leader)
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)

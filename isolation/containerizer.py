@@ -35,6 +35,7 @@ from typing import Protocol
 
 import msgspec
 
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.base import Message
@@ -92,6 +93,8 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The subnet for containers on the `bridge` network."""
     settings: ContainerSettings = ContainerSettings()
     """The operator's settings from `[agent]`."""
+    sources: Sources = DEFAULT_SOURCES
+    """For `fetch`. The containerizers of an agent share one download cache."""
 
     @property
     def pids_limit(self) -> int:

@@ -18,7 +18,7 @@ Make = Callable[[ContainerizerConfig], Containerizer]
 def _process(config: ContainerizerConfig) -> Containerizer:
     from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 
-    return ProcessContainerizer(config.work_dir, config.executor_environment)
+    return ProcessContainerizer(config.work_dir, config.executor_environment, sources=config.sources)
 
 
 def _linux(config: ContainerizerConfig) -> Containerizer:
@@ -45,6 +45,7 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
         config.executor_environment,
         volume_roots=config.volume_roots,
         pids_limit=config.pids_limit,
+        sources=config.sources,
     )
 
 

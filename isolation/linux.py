@@ -53,6 +53,7 @@ class LinuxContainerizer(ProcessContainerizer):
             launcher_idle_s,
             exit_repeat_us,
             (*isolators_of(config), *more),
+            config.sources,
         )
 
 

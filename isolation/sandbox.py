@@ -22,10 +22,12 @@ from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of, sandboxes_of
 from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.sandbox_listing import list_files
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
+from mesos_actor.protocol.messages.listings import FileList, ListFiles
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
 from mesos_actor.protocol.senders import Sender, may_send
@@ -33,12 +35,15 @@ from mesos_actor.protocol.senders import Sender, may_send
 MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""
 
+MAX_LISTINGS = 100
+"""Limit on listings that wait for their thread."""
+
 DELETIONS_PER_S = 100
 MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""
 
 MAX_PATH_BYTES = 4_096
-ACCEPTS: Mapping[type[Message], Sender] = {ReadFile: Sender.PORT, CollectGarbage: Sender.PORT}
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((ReadFile, ListFiles, CollectGarbage), Sender.PORT)
 """Only the agent may send requests, because it authorizes reads."""
 
 
@@ -156,7 +161,8 @@ def _remove_as_root(path: Path) -> bool:
 
 
 class FileSandbox:
-    """Manages `<work_dir>/sandboxes`. `is_live` returns whether a container is in use, and must be thread-safe."""
+    """Manages `<work_dir>/sandboxes`. `is_live` returns whether a container is in use, and must be thread-safe.
+    `drop_caches` is called on a thread when the disk is nearly full."""
 
     def __init__(
         self,
@@ -164,7 +170,9 @@ class FileSandbox:
         is_live: Callable[[ContainerId], bool],
         deletions_per_s: int = DELETIONS_PER_S,
         free_permille: Callable[[Path], int] = free_permille_of,
+        drop_caches: Callable[[], None] = lambda: None,
     ) -> None:
+        self._drop_caches = drop_caches
         self._work_dir = work_dir.absolute()
         self._is_live = is_live
         self._pause_s = 1 / deletions_per_s
@@ -180,12 +188,15 @@ class FileSandbox:
         self._stop.clear()
         self._askers.clear()
         self._threads = Threads(asyncio.get_running_loop(), 1, "garbage", self._stop.is_set)
+        self._listings = 0
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
         elif isinstance(message, ReadFile):
             self._outlet.send(sender, self._read(message))
+        elif isinstance(message, ListFiles):
+            self._list(sender, message)
         elif isinstance(message, CollectGarbage):
             self._collect_for(sender, message)
 
@@ -206,6 +217,28 @@ class FileSandbox:
             text = str(error) if not sandbox or os.path.lexists(sandbox) else REMOVED
             return FileData(message.operation_id, message.offset_bytes, 0, error=text)
         return FileData(message.operation_id, begin, size, data, boot_id=_BOOT_ID)
+
+    def _list(self, sender: Address, message: ListFiles) -> None:
+        def work() -> FileList:
+            try:
+                sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
+            except InvalidInput as error:
+                return FileList(message.operation_id, error=str(error))
+            return (
+                list_files(sandbox, message)
+                if os.path.lexists(sandbox)
+                else FileList(message.operation_id, error=REMOVED)
+            )
+
+        def reply(answer: FileList) -> None:
+            self._listings -= 1
+            self._outlet.send(sender, answer)
+
+        self._listings += 1
+        if self._listings > MAX_LISTINGS:
+            reply(FileList(message.operation_id, error=f"{MAX_LISTINGS} listings are waiting; ask again later"))
+        else:
+            self._threads.run(work, reply, "listings")
 
     def _collect_for(self, sender: Address, message: CollectGarbage) -> None:
         if sender not in self._askers:
@@ -241,6 +274,8 @@ class FileSandbox:
 
     def _collect(self, message: CollectGarbage, removed: list[ContainerId], kept: list[str]) -> None:
         """Delete expired sandboxes, oldest first. Adds successes to `removed` and failures to `kept`."""
+        if message.until_free_bytes:
+            self._drop_caches()
         age_ms = allowed_age_ms(max(0, message.max_age_ms), self._free())
         newest_s = time.time() - age_ms / 1000
         keep = _names_of(message.keep)

@@ -3,23 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
-import grp
-import os
-import pwd
-from collections.abc import Callable, Mapping, Sequence
-from itertools import islice
+from collections.abc import Mapping
 from pathlib import Path
 
-from mesos_actor.isolation.inside import INNER_LINKS, open_inside
-from mesos_actor.isolation.output.files import open_sandbox
 from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.sandbox import ReadError, read_piece
+from mesos_actor.isolation.sandbox_listing import list_directory
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, Principal
-from mesos_actor.protocol.messages.agent_api import DirectoryEntry, InspectPath, PathContents
+from mesos_actor.protocol.messages.agent_api import InspectPath, PathContents
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
@@ -36,7 +30,8 @@ def inspect_path(work_dir: Path, question: InspectPath) -> PathContents:
         if "\0" in question.path:
             return PathContents(question.exchange, "missing")
         try:
-            return PathContents(question.exchange, "directory", entries=_entries(sandbox, question.path or "."))
+            entries, _ = list_directory(sandbox, question.path, MAX_ENTRIES)
+            return PathContents(question.exchange, "directory", entries=entries)
         except NotADirectoryError:
             piece = read_piece(sandbox, question.path, question.offset_bytes, question.length_bytes)
             return PathContents(question.exchange, "file", *piece)
@@ -44,34 +39,6 @@ def inspect_path(work_dir: Path, question: InspectPath) -> PathContents:
         return PathContents(question.exchange, "missing")
     except (OSError, ReadError, ValueError, OverflowError):
         return PathContents(question.exchange, "inaccessible")
-
-
-def _entries(sandbox: str, path: str) -> tuple[DirectoryEntry, ...]:
-    found = []
-    with contextlib.ExitStack() as stack:
-        top = open_sandbox(sandbox)
-        stack.callback(os.close, top)
-        directory = open_inside(top, path, os.O_RDONLY | os.O_DIRECTORY, INNER_LINKS)
-        stack.callback(os.close, directory)
-        for entry in islice(stack.enter_context(os.scandir(directory)), MAX_ENTRIES):
-            try:
-                about = entry.stat(follow_symlinks=False)
-            except FileNotFoundError:
-                continue  # removed during the listing
-            name = os.fsencode(entry.name).decode(errors="replace")
-            owner = _name(pwd.getpwuid, about.st_uid), _name(grp.getgrgid, about.st_gid)
-            found.append(
-                DirectoryEntry(name, about.st_mode, about.st_nlink, about.st_size, int(about.st_mtime), *owner)
-            )
-    return tuple(sorted(found, key=lambda entry: entry.name))
-
-
-@functools.lru_cache(maxsize=1_000)
-def _name(look_up: Callable[[int], Sequence[object]], number: int) -> str:
-    try:
-        return str(look_up(number)[0])
-    except KeyError:
-        return str(number)
 
 
 class SandboxBrowser:

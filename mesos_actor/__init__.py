@@ -18,10 +18,13 @@ if TYPE_CHECKING:
     from mesos_actor.actors.executor import Executor, ExecutorActor
     from mesos_actor.actors.framework import Framework, KnownTask, command_task, executor_task
     from mesos_actor.actors.framework_parts.driver import FrameworkActor
+    from mesos_actor.actors.schedulers.constraints import site_of
+    from mesos_actor.actors.schedulers.scoring import Placement
     from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
     from mesos_actor.protocol.errors import ConfigError, LocalError, MesosActorError, PeerError, Unavailable
     from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
     from mesos_actor.protocol.messages.check_values import Check, CheckStatus
+    from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
     from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
     from mesos_actor.protocol.messages.values import (
         UNLIMITED,
@@ -75,6 +78,10 @@ _HOMES = {
     "Offer": "mesos_actor.protocol.messages.values",
     "OutputLimit": "mesos_actor.protocol.messages.values",
     "RLimit": "mesos_actor.protocol.messages.values",
+    "Placement": "mesos_actor.actors.schedulers.scoring",
+    "site_of": "mesos_actor.actors.schedulers.constraints",
+    "Discovery": "mesos_actor.protocol.messages.discovery",
+    "NamedPort": "mesos_actor.protocol.messages.discovery",
     "PortMapping": "mesos_actor.protocol.messages.values",
     "Status": "mesos_actor.protocol.messages.values",
     "Statistics": "mesos_actor.protocol.messages.values",
@@ -111,6 +118,7 @@ __all__ = [
     "ConfigError",
     "ContainerSpec",
     "Demand",
+    "Discovery",
     "Executor",
     "ExecutorActor",
     "ExecutorId",
@@ -123,11 +131,13 @@ __all__ = [
     "KnownTask",
     "LocalError",
     "MesosActorError",
+    "NamedPort",
     "Offer",
     "OfferId",
     "OperationResult",
     "OutputLimit",
     "PeerError",
+    "Placement",
     "PortMapping",
     "RLimit",
     "Reason",
@@ -153,6 +163,7 @@ __all__ = [
     "run",
     "run_executor",
     "running",
+    "site_of",
 ]
 
 

@@ -1,4 +1,4 @@
-"""The cluster client: sends queries and operations to the leading master, and reads files from agents.
+"""The cluster client: sends queries and operations to the leading master, and requests to agents.
 
 `Client` is for asyncio programs. The functions below it are blocking wrappers for scripts and the CLI.
 """
@@ -9,24 +9,23 @@ import asyncio
 import json
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from types import TracebackType
 from typing import Any, TypeVar
 
 from mesos_actor.actors.leader_search import LeaderSearch
-from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal, node_of
+from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
-from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.exec_sessions import ExecResult
+from mesos_actor.protocol.messages.listings import FileList
 from mesos_actor.protocol.messages.raft import MemberDescription, RegistryPiece
 from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
@@ -46,9 +45,6 @@ NOT_NOW = ("deposed", "full", "unavailable")
 """Refusal reasons after which the same request may be retried later."""
 MAX_ROWS = 1_000_000
 """The maximum number of rows that one query returns."""
-LOG_CHUNK_BYTES = 256 * 1024
-FOLLOW_LEAST_S, FOLLOW_MOST_S = 0.05, 1.0
-"""Bounds of the polling interval for a file that is not growing."""
 
 
 def new_id() -> OperationId:
@@ -57,7 +53,7 @@ def new_id() -> OperationId:
 
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (Leader, QueryResult, OperationResult, FileData, ExecResult, MemberDescription, RegistryPiece, Refused),
+    (Leader, QueryResult, OperationResult, FileData, FileList, ExecResult, MemberDescription, RegistryPiece, Refused),
     Sender.ASKED,
 )
 """A client accepts only answers to its own requests."""
@@ -125,15 +121,6 @@ class Client:
         message = WhoLeads(operation_id=new_id())
         answer = await self._ask_leader(message, message.operation_id)
         return answer.address if isinstance(answer, Leader) else Address("")
-
-    async def read_file(self, agent: Address, message: ReadFile) -> FileData:
-        """A piece of a sandbox file, from its agent. Raises Unavailable when the agent does not answer."""
-        answer = await self.ask(agent, message, message.operation_id, self.timeout_s)
-        if answer is None:
-            raise Unavailable(f"the agent at {agent} did not answer within {self.timeout_s:g} s")
-        if not isinstance(answer, FileData):
-            raise MesosActorError(f"the agent refused: {answer.text if isinstance(answer, Refused) else answer}")
-        return answer
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         """Send `message` and return the answer with `operation_id`, or None on timeout. Raises InvalidInput, naming the
@@ -283,65 +270,6 @@ def order(masters: str, key_dir: str, insecure: bool, timeout_s: float, message:
     return blocking(masters, key_dir, insecure, timeout_s, lambda client: client.order(message))
 
 
-def usage(masters: str, key_dir: str, insecure: bool, timeout_s: float) -> tuple[list[Row], list[str]]:
-    """Query all agents for their running tasks' usage. Returns the rows and the host names of unresponsive agents."""
-
-    async def ask(client: Client) -> tuple[list[Row], list[str]]:
-        known = [row for row in await client.query("agents") if row["state"] != "gone"]
-        agents = [row for row in known if row["state"] == "active"]
-        silent = [row["hostname"] for row in known if row["state"] != "active"]
-
-        async def of(agent: Row) -> list[Row]:
-            message = Query(operation_id=new_id(), what="usage")
-            answer = await client.ask(Address(agent["address"]), message, message.operation_id, timeout_s)
-            if not isinstance(answer, QueryResult):
-                silent.append(agent["hostname"])
-                return []
-            rows = [json.loads(row) for row in answer.rows]
-            return [{**row, "agent_id": agent["agent_id"]} for row in rows]
-
-        rows = [row for rows in await asyncio.gather(*map(of, agents)) for row in rows]
-        return rows, sorted(silent)
-
-    return blocking(masters, key_dir, insecure, timeout_s, ask)
-
-
-def read_log(
-    masters: str,
-    key_dir: str,
-    insecure: bool,
-    timeout_s: float,
-    task_id: str,
-    framework_id: str,
-    path: str,
-    follow: bool,
-    tail_bytes: int,
-    on_dropped: Callable[[int], None] = lambda size_bytes: None,
-    on_truncated: Callable[[], None] = lambda: None,
-) -> Iterator[bytes]:
-    """Yield chunks of a task's file as they arrive. `on_dropped` is called with the number of bytes that are no longer
-    stored, before the chunk after the gap. `on_truncated` is called when the file has shrunk and is read again from its
-    start. Raises InvalidInput for an invalid sandbox path, NotFound for an unknown task or file."""
-    if path.startswith("/") or ".." in path.split("/"):
-        raise InvalidInput(f"--file {path}: give a path relative to the sandbox, without '..'")
-    addresses, keys = credentials(masters, key_dir, insecure)
-
-    async def pieces() -> AsyncIterator[bytes]:
-        async with Client(addresses, keys, timeout_s) as client:
-            async for piece in _log_pieces(
-                client, task_id, framework_id, path, follow, tail_bytes, on_dropped, on_truncated
-            ):
-                yield piece
-
-    with asyncio.Runner() as runner:
-        stream = pieces()
-        while True:
-            try:
-                yield runner.run(anext(stream))  # type: ignore[arg-type]
-            except StopAsyncIteration:
-                return
-
-
 def _refusal(reason: str, text: str) -> MesosActorError:
     """Convert a master's refusal into an exception."""
     if reason in NOT_NOW:
@@ -360,56 +288,3 @@ async def find_task(client: Client, task_id: str, framework_id: str) -> Row:
         names = ", ".join(sorted({row["framework_id"] for row in rows}))
         raise InvalidInput(f"task {task_id!r} exists in several frameworks; choose one with --framework: {names}")
     return max(rows, key=lambda row: row["launched_us"])
-
-
-async def _log_pieces(
-    client: Client,
-    task_id: str,
-    framework_id: str,
-    path: str,
-    follow: bool,
-    tail_bytes: int,
-    on_dropped: Callable[[int], None],
-    on_truncated: Callable[[], None],
-) -> AsyncIterator[bytes]:
-    task = await find_task(client, task_id, framework_id)
-    if not task["agent_address"] or not task["container_id"]:
-        raise NotFound(f"task {task_id!r} has no sandbox to read from; it is {task['state']}")
-    offset = -tail_bytes if tail_bytes else 0
-    waits_s = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S)
-    ended = not follow
-    while True:
-        message = ReadFile(
-            container_id=ContainerId(task["container_id"]),
-            framework_id=FrameworkId(task["framework_id"]),
-            path=path,
-            offset_bytes=offset,
-            length_bytes=LOG_CHUNK_BYTES,
-            operation_id=new_id(),
-        )
-        try:
-            piece = await client.read_file(Address(task["agent_address"]), message)
-        except Unavailable:
-            there, task = task, await find_task(client, task_id, task["framework_id"])
-            if task["agent_address"] == there["agent_address"]:
-                raise
-            continue  # the agent restarted at another address
-        if piece.error:
-            raise NotFound(f"{path} of {task_id}: {piece.error}")
-        if piece.data:
-            if 0 <= offset < piece.offset_bytes:
-                on_dropped(piece.offset_bytes - offset)
-            offset = piece.offset_bytes + len(piece.data)
-            waits_s.reset()
-            yield piece.data
-            continue
-        if piece.offset_bytes > piece.size_bytes:
-            on_truncated()
-            offset = 0
-            continue
-        offset = max(offset, piece.offset_bytes)
-        if ended:
-            return
-        task = await find_task(client, task_id, task["framework_id"])
-        ended = task["state"] in TERMINAL
-        await asyncio.sleep(0 if ended else waits_s.next())

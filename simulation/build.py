@@ -20,6 +20,7 @@ from mesos_actor.simulation.checks.history import HISTORY
 from mesos_actor.simulation.checks.intruder import INTRUSION
 from mesos_actor.simulation.checks.machines import MACHINES
 from mesos_actor.simulation.checks.orders import ORDERS
+from mesos_actor.simulation.checks.placement import CopiesKeepTheirDistance
 from mesos_actor.simulation.checks.registry import REGISTRY
 from mesos_actor.simulation.checks.services import SERVICES
 from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
@@ -37,6 +38,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY),
     *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, HealthFollowsProbes, GroupsShareTheirFate),
     SignalledAfterTheDelay,
+    CopiesKeepTheirDistance,
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""
 

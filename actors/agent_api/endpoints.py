@@ -5,6 +5,7 @@ from __future__ import annotations
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.agent_api.measurements import Measurements, container_status
 from mesos_actor.actors.agent_api.view import AgentView, ExecutorView, FrameworkView
+from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.endpoint_json import (
     attributes_json,
     by_role,
@@ -52,6 +53,7 @@ class AgentEndpoints:
             "unreserved_resources_allocated": resources_json(([one for one in allocated if one.role == "*"],)),
             "resource_providers": [],
             "attributes": attributes_json(settings.attributes),
+            **domain_field(settings.attributes),
         }
         if view.registration.connected:
             found["master_hostname"] = node_of(view.registration.master).removeprefix("tcp://").rpartition(":")[0]

@@ -23,8 +23,9 @@ from mesos_actor.actors.gateway_parts.routes import query_of
 from mesos_actor.actors.gateway_parts.translation import Json
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from mesos_actor.protocol.mesos.errors import CallError
-from mesos_actor.protocol.messages.agent_api import AbortResponse, AwaitDrain, DirectoryEntry, InspectPath, PathContents
+from mesos_actor.protocol.messages.agent_api import AbortResponse, AwaitDrain, InspectPath, PathContents
 from mesos_actor.protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.listings import DirectoryEntry
 from mesos_actor.protocol.senders import Sender
 
 FILES = local("files")
@@ -61,7 +62,7 @@ class Files:
             container = self._view.latest(FrameworkId(framework), executor) if run == "latest" else run
         if not container:
             raise CallError(404, missing)
-        if not may_read(request.principal, ContainerId(container)):
+        if not may_read(self._view.workload, request.principal, FrameworkId(framework), ContainerId(container)):
             raise CallError(403, STATUS_TEXTS[403])
         return InspectPath(request.exchange, FrameworkId(framework), ContainerId(container), inner.strip("/"))
 

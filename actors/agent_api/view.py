@@ -13,9 +13,10 @@ from typing import NamedTuple
 import msgspec
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.client_requests import may_read
+from mesos_actor.actors.agent_parts.client_requests import may_see
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
+from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.operator_messages import plain
 from mesos_actor.actors.gateway_parts.translation import Json, attributes_json
 from mesos_actor.actors.settings import AgentSettings
@@ -89,7 +90,7 @@ class AgentView:
         settings = self.settings
         found = {"hostname": settings.hostname, "port": settings.http_port, "resources": plain(settings.resources)}
         attributes = {"attributes": attributes_json(settings.attributes)} if settings.attributes.entries else {}
-        return {**found, **attributes, "id": {"value": self.agent_id}}
+        return {**found, **attributes, **domain_field(settings.attributes), "id": {"value": self.agent_id}}
 
     def flags(self, request: HttpRequest) -> dict[str, str]:
         """Return those flags of mesos-agent that have a counterpart here."""
@@ -124,7 +125,7 @@ class AgentView:
         for name, task in tasks:
             executor = running.get(task.container_id) or ended.setdefault(task.container_id, _ended(task))
             executor.tasks[name].append(self._row(task))
-        return [one for one in (ended | running).values() if may_read(principal, one.container_id)]
+        return [one for one in (ended | running).values() if may_see(principal, one.container_id)]
 
     def frameworks(self, principal: Principal) -> list[FrameworkView]:
         """Return the frameworks of the executors that `principal` may see."""

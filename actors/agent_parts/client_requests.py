@@ -14,7 +14,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal, local
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local
 from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from mesos_actor.protocol.messages.containers import (
     STDIN,
@@ -25,6 +25,7 @@ from mesos_actor.protocol.messages.containers import (
     Usage,
     WriteFile,
 )
+from mesos_actor.protocol.messages.listings import FileList, ListFiles
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.protocol.senders import Sender
@@ -80,13 +81,21 @@ class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
     state: str
 
 
-Question = ReadFile | WriteFile | Query
+Question = ListFiles | ReadFile | WriteFile | Query
 OnUsage = Callable[[Context, Mapping[ContainerId, Usage]], None]
 
 
-def may_read(principal: Principal, container_id: ContainerId) -> bool:
-    """Return whether `principal` may read a container's sandbox: every client may, an executor only its own."""
+def may_see(principal: Principal, container_id: ContainerId) -> bool:
+    """Return whether `principal` may see a container's state: every client may, an executor only its own."""
     return not principal.startswith(EXECUTOR_PRINCIPAL) or principal == EXECUTOR_PRINCIPAL + container_id
+
+
+def may_read(workload: Workload, principal: Principal, framework_id: FrameworkId, container_id: ContainerId) -> bool:
+    """Return whether `principal` may read a sandbox: operators, the framework's owner and the container's executor."""
+    if principal.startswith(EXECUTOR_PRINCIPAL):
+        return may_see(principal, container_id)
+    hosted = workload.frameworks.get(framework_id)
+    return may_act_for(workload.owners.of(framework_id) if hosted is None else hosted.info.principal, principal)
 
 
 class _Waiting(msgspec.Struct, frozen=True):
@@ -127,17 +136,16 @@ class ClientRequests:
 
     # -- files ------------------------------------------------------------------------------------------------------
 
-    @handles(ReadFile, sender=Sender.ANYBODY)
-    def on_read(self, ctx: Context, sender: Address, message: ReadFile) -> None:
-        """An executor may read only its own sandbox; other authorized senders may read any."""
-        if not may_read(ctx.principal, message.container_id):
+    @handles(ReadFile, ListFiles, sender=Sender.ANYBODY)
+    def on_read(self, ctx: Context, sender: Address, message: ReadFile | ListFiles) -> None:
+        """Forward the request to the sandbox port, if the sender may read the sandbox."""
+        if not may_read(self._workload, ctx.principal, message.framework_id, message.container_id):
             text = f"principal '{ctx.principal}' may not read files of container '{message.container_id}'"
-            self._refuse(ctx, sender, message, "unauthorized", text)
-            return
-        name = self._await(ctx, sender, message)
-        if name is not None:
-            length = max(0, min(message.length_bytes, MAX_READ_BYTES))
-            ctx.send(SANDBOX, replace(message, length_bytes=length, operation_id=name))
+            self._refuse(ctx, sender, message, "unauthorized", f"{text}; use its owner's key or the cluster's")
+        elif (name := self._await(ctx, sender, message)) is not None:
+            if isinstance(message, ReadFile):
+                message = replace(message, length_bytes=max(0, min(message.length_bytes, MAX_READ_BYTES)))
+            ctx.send(SANDBOX, replace(message, operation_id=name))
 
     @handles(WriteFile, sender=Sender.ANYBODY)
     def on_write(self, ctx: Context, sender: Address, message: WriteFile) -> None:
@@ -156,8 +164,8 @@ class ClientRequests:
         elif (name := self._await(ctx, sender, replace(message, data=b""))) is not None:  # 1,000 may be pending
             ctx.send(CONTAINERIZER, replace(message, operation_id=name))
 
-    @handles(FileData, sender=Sender.PORT)
-    def on_file(self, ctx: Context, _sender: Address, message: FileData) -> None:
+    @handles(FileData, FileList, sender=Sender.PORT)
+    def on_file(self, ctx: Context, _sender: Address, message: FileData | FileList) -> None:
         waiting = self._waiting.pop(message.operation_id, None)
         if waiting is not None:
             ctx.send(waiting.asker, replace(message, operation_id=waiting.question.operation_id))

@@ -14,6 +14,7 @@ from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
 from mesos_actor.actors.agent_parts.launches import TaskOutcome, absent_outcome
+from mesos_actor.actors.agent_parts.sandbox_owners import OWNER_PREFIX
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.actors.agent_parts.update_streams import Stream
@@ -74,9 +75,10 @@ class Recovery:
     def load(self, ctx: Context, records: Mapping[str, Record]) -> None:
         """Rebuild frameworks, executors, tasks and streams from their records, then ask for their containers."""
         self._began_us = ctx.now_us
+        self._workload.owners.restore(records)
         ended = acknowledged_streams(records)
         for key, record in records.items():
-            if isinstance(record, AgentFrameworkRecord):
+            if isinstance(record, AgentFrameworkRecord) and not key.startswith(OWNER_PREFIX):
                 framework = HostedFramework(record.framework_id, record.info)
                 self._workload.frameworks[record.framework_id] = framework
             elif isinstance(record, StreamRecord) and key not in ended:

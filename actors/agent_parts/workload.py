@@ -14,6 +14,7 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts.counters import Counters
 from mesos_actor.actors.agent_parts.ended_tasks import EndedTasks
 from mesos_actor.actors.agent_parts.launches import TaskOutcome
+from mesos_actor.actors.agent_parts.sandbox_owners import SandboxOwners
 from mesos_actor.actors.agent_parts.update_streams import Stream
 from mesos_actor.actors.task_history import brief
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
@@ -221,6 +222,7 @@ class Workload:
         #: Runs with an active `max_completion_ms` timer, by run id.
         self.limited: dict[ContainerId, TaskRun] = {}
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
+        self.owners = SandboxOwners()
         self.counters = Counters()
         self.run_count = 0
         self.executor_count = 0

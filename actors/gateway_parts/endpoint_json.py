@@ -14,6 +14,7 @@ import msgspec
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.gateway_parts.discovery import discovery_json
+from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.message_parts import KeptTexts
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.actors.gateway_parts.mirrored_words import (
@@ -176,6 +177,7 @@ def recovered_agent_json(agent: MirroredAgent) -> Json:
         "hostname": info.hostname,
         "port": agent_port(info),
         "attributes": attributes_json(info.attributes),
+        **domain_field(info.attributes),
     }
 
 

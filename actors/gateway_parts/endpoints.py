@@ -97,6 +97,7 @@ class Endpoints:
             "id": master["id"],
             "pid": master["pid"],
             "hostname": master["hostname"],
+            **self._facts.domain,
             "capabilities": [one["type"] for one in master["capabilities"] if one],
             "activated_slaves": float(active),
             "deactivated_slaves": float(len(agents) - active),

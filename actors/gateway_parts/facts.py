@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.gateway_parts import metrics
+from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.event_streams import MAX_STREAMS, EventStreams
 from mesos_actor.actors.gateway_parts.feed import Feed
 from mesos_actor.actors.gateway_parts.mirror_events import Event
@@ -16,6 +17,7 @@ from mesos_actor.protocol.ids import Address, local, node_of
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
 from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.protocol.senders import Sender
 
 HOST = local("host")
@@ -30,7 +32,8 @@ Tell = Callable[[Context, metrics.Metrics], None]
 class Facts:
     """Gives endpoints the state, identity and metrics of the cluster. `own` is this host's master."""
 
-    def __init__(self, feed: Feed, streams: EventStreams, own: Address, hostname: str) -> None:
+    def __init__(self, feed: Feed, streams: EventStreams, own: Address, hostname: str, attributes: Attributes) -> None:
+        self.domain = domain_field(attributes)
         self.feed = feed
         self.mirror = feed.mirror
         self._streams = streams
@@ -83,6 +86,7 @@ class Facts:
             "pid": f"master@{here}",
             "hostname": self._hostname,
             "version": MESOS_VERSION,
+            **self.domain,
             "address": {"hostname": self._hostname, "ip": host, "port": int(port or 0)},
             "capabilities": [{"type": "AGENT_UPDATE"}, {"type": "AGENT_DRAINING"}, {}],
         }

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
+from mesos_actor.actors.gateway_parts.domains import REMOTE, REMOTE_REFUSE_MS, domain_field, is_remote
 from mesos_actor.actors.gateway_parts.live_tasks import LiveTasks
 from mesos_actor.actors.gateway_parts.scheduler_calls import Calls
 from mesos_actor.actors.gateway_parts.status_texts import as_in_mesos
@@ -41,6 +42,7 @@ from mesos_actor.protocol.messages.http import HttpGone
 from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
     AgentLost,
+    Decline,
     ExecutorLost,
     FromExecutor,
     Heartbeat,
@@ -56,7 +58,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from mesos_actor.protocol.messages.values import Offer, Status
+from mesos_actor.protocol.messages.values import Filters, Offer, Status
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
@@ -344,9 +346,17 @@ class HttpFramework(Actor):
     def on_offers(self, ctx: Context, sender: Address, message: Offers) -> None:
         if sender != self.leader:
             return
-        self.offers.update((offer.offer_id, offer) for offer in message.offers)
-        offers = [offer_json(offer, self.framework_id, self.has) for offer in message.offers]
-        self.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
+        offers, master = [], self.request.master
+        for offer in message.offers:
+            # Without the master's domain, a scheduler could not tell which region is local.
+            domain = domain_field(offer.attributes) if "domain" in master else {}
+            if domain and not self.has.region_aware and is_remote(offer.attributes, master):
+                self.tell(ctx, Decline(self.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), why=REMOTE))
+            else:
+                self.offers[offer.offer_id] = offer
+                offers.append(offer_json(offer, self.framework_id, self.has) | domain)
+        if offers:
+            self.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
 
     @handles(Rescind, sender=Sender.ANYBODY)
     def on_rescind(self, ctx: Context, sender: Address, message: Rescind) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.gateway_parts.discovery import discovery_json
+from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.endpoint_json import full
 from mesos_actor.actors.gateway_parts.mirror_events import Transition
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
@@ -60,6 +61,7 @@ def agent_info(row: AgentRow) -> Json:
     }
     if row.info.attributes.entries:
         found["attributes"] = attributes_json(row.info.attributes)
+        found |= domain_field(row.info.attributes)
     return found
 
 

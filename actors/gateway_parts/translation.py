@@ -65,13 +65,18 @@ class Capabilities(NamedTuple):
     reservation_refinement: bool = False
     partition_aware: bool = False
     task_killing_state: bool = False
+    region_aware: bool = False
 
 
 def capabilities_of(info: Json) -> Capabilities:
     """Return the capabilities in a mesos.v1.FrameworkInfo."""
     has = {one.get("type") for one in info.get("capabilities", ())}
     return Capabilities(
-        "MULTI_ROLE" in has, "RESERVATION_REFINEMENT" in has, "PARTITION_AWARE" in has, "TASK_KILLING_STATE" in has
+        "MULTI_ROLE" in has,
+        "RESERVATION_REFINEMENT" in has,
+        "PARTITION_AWARE" in has,
+        "TASK_KILLING_STATE" in has,
+        "REGION_AWARE" in has,
     )
 
 
@@ -264,7 +269,8 @@ def uri_of(info: Json) -> Uri:
         path=info["value"],
         output_file=info.get("output_file", ""),
         executable=info.get("executable", False),
-        extract=info.get("extract", True) and not info.get("executable", False),
+        cache=info.get("cache", False),
+        auto_extract=info.get("extract", True) and not info.get("executable", False),
     )
 
 

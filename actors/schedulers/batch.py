@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S, Framework
 from mesos_actor.actors.schedulers.batch_state import BatchState
 from mesos_actor.actors.schedulers.specs import BatchSpec
-from mesos_actor.actors.schedulers.task_shape import SPREAD, duration_ms
+from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.scheduler import Instruction
-from mesos_actor.protocol.messages.values import Demand, Offer, Status, Task
+from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.task_state import must_be_killed
 
 OUTCOME = "outcome"
@@ -105,6 +105,7 @@ class Batch(Framework):
                 self.on_launched(tasks, offer)
             else:
                 self.decline(offer, why=self.state.refusal(offer))
+        self.state.sites.save(self.persist, self.state.launched)
         self._go_on()
 
     def on_update(self, status: Status) -> None:
@@ -136,7 +137,7 @@ class Batch(Framework):
         if waiting:
             groups = [self.state.groups[name] for name in waiting]
             role = Role(self.spec.role)
-            self.request_demand(Demand(role, g.resources, g.launchable(), g.spec.placement == SPREAD) for g in groups)
+            self.request_demand(group.demand(role) for group in groups)
             if self.suppressed:
                 self.revive()
         else:

@@ -8,11 +8,10 @@ or for any end can still start.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from mesos_actor.actors.schedulers.constraints import Constraint, first_unmet
 from mesos_actor.actors.schedulers.dependencies import (
     ENDED,
     FAILED,
@@ -23,10 +22,11 @@ from mesos_actor.actors.schedulers.dependencies import (
     verdict,
 )
 from mesos_actor.actors.schedulers.placement import fill
+from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from mesos_actor.actors.schedulers.specs import BatchSpec, TaskSpec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
-from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
-from mesos_actor.protocol.messages.values import Command, Offer
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, TaskId
+from mesos_actor.protocol.messages.values import Command, Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 
 
@@ -63,7 +63,6 @@ class Group:
 
     __slots__ = (
         "command",
-        "constraints",
         "dependencies",
         "failed",
         "given_up",
@@ -71,6 +70,7 @@ class Group:
         "limit_ms",
         "limits",
         "opened",
+        "placement",
         "ready",
         "remaining",
         "resources",
@@ -86,7 +86,7 @@ class Group:
         self.spec = spec
         self.command: Command = spec.to_command()
         self.resources: Resources = spec.resources(where)
-        self.constraints: tuple[Constraint, ...] = spec.parsed_constraints(where)
+        self.placement = Placement(spec.parsed_constraints(where), spec.placement)
         self.grace_ms = duration_ms(spec.kill_grace, where)
         self.limits = spec.task_limits(where)
         self.limit_ms = duration_ms(spec.time_limit, where)
@@ -114,7 +114,29 @@ class Group:
 
     def refusal(self, offer: Offer) -> str | None:
         """Why this group cannot use the offer, or None."""
-        return first_unmet(self.constraints, offer)
+        return self.placement.refusal(offer)
+
+    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources]) -> list[int]:
+        """How many instances to launch on each offer, of which `free` is left."""
+        waiting = self.launchable()
+        room = [len(self.fill(rest, waiting)[0]) for rest in free]
+        if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
+            return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
+        counts = [0] * len(offers)
+
+        def take(at: int) -> bool:
+            fits = counts[at] < room[at]
+            counts[at] += fits
+            return fits
+
+        self.placement.choose(offers, waiting, take)
+        return counts
+
+    def demand(self, role: Role) -> Demand:
+        """The demand of the instances that could be launched now."""
+        if self.placement.relations:
+            return Demand(role, self.resources, self.launchable() + EXTRA_CANDIDATES, spread=True)
+        return Demand(role, self.resources, self.launchable(), self.spec.placement == SPREAD)
 
     def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:
         """Return the resources of up to `most` instances that fit in `available`, and the remainder."""

@@ -15,9 +15,8 @@ import msgspec
 
 from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from mesos_actor.actors.schedulers.batch_order import DECODER, END, FAILURE, OVER, BatchOrder, Group, Kept
-from mesos_actor.actors.schedulers.placement import spread
+from mesos_actor.actors.schedulers.sites import Sites, has_zone
 from mesos_actor.actors.schedulers.specs import BatchSpec
-from mesos_actor.actors.schedulers.task_shape import SPREAD
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status, Task
@@ -85,6 +84,7 @@ class BatchState(BatchOrder):
         self.failed_by: Status | None = None
         #: Whether the last `place` stopped at the message size limit, so that the rest of the offer is still useful.
         self.cut_short = False
+        self.sites = Sites(kept or {})
         self._leave_out()
         self._restore(kept or {})
         self.settle()
@@ -113,6 +113,7 @@ class BatchState(BatchOrder):
             else:
                 task_id = self._task_id(instance, record.attempt)
                 self.running[task_id] = instance
+                group.placement.add(task_id, self.sites[record.agent_id])
                 group.running += 1
                 self.unwanted += [task_id] * (record.state == "cancelling")
             if record.state == "failed":
@@ -131,10 +132,13 @@ class BatchState(BatchOrder):
         available, room = offer.resources, MAX_TASKS_BYTES
         self.cut_short = False
         for group in self.groups.values():
-            if not group.ready or group.refusal(offer) is not None:
+            if not group.ready or (group.spec.name not in shares and group.refusal(offer) is not None):
                 continue
             most = group.launchable()
             bundles, available = group.fill(available, min(most, shares.get(group.spec.name, most)))
+            if bundles and (group.placement.relations or has_zone(offer)):
+                self.sites.note(offer)
+            site = self.sites[offer.agent_id]
             for bundle in bundles:
                 instance = (group.spec.name, group.ready[0])
                 record = self._next_attempt(instance, offer.agent_id)
@@ -152,27 +156,22 @@ class BatchState(BatchOrder):
                 group.ready.popleft()
                 self.keep(instance, record)
                 self.running[task.task_id] = instance
+                group.placement.add(task.task_id, site)
                 group.running += 1
                 tasks.append(task)
         return tasks
 
     def shares(self, offers: Sequence[Offer]) -> list[dict[str, int]]:
-        """For each offer, how many instances of each group to launch there with `spread` placement."""
-        shares: list[dict[str, int]] = [{} for _ in offers]
+        """For each offer, how many instances of each group to launch there. No entry: as many as fit."""
+        if len(offers) == 1 and not any(group.placement.relations for group in self.groups.values()):
+            return [{}]
+        shares = [dict.fromkeys(self.groups, 0) for _ in offers]
         free = [offer.resources for offer in offers]
-        for group in self.groups.values() if len(offers) > 1 else ():
-            waiting = group.launchable()
-            if not waiting:
-                continue
-            most = [0 if group.refusal(offer) is not None else waiting for offer in offers]
-            if group.spec.placement == SPREAD:
-                room = [len(group.fill(rest, limit)[0]) for rest, limit in zip(free, most, strict=True)]
-                most = spread(room, waiting)
-                for share, number in zip(shares, most, strict=True):
-                    share[group.spec.name] = number
-            for place, limit in enumerate(most):
-                bundles, free[place] = group.fill(free[place], min(limit, waiting))
-                waiting -= len(bundles)
+        for name in self.waiting():
+            group = self.groups[name]
+            for at, count in enumerate(group.distribute(offers, free)):
+                shares[at][name] = count
+                _, free[at] = group.fill(free[at], count)
         return shares
 
     def refusal(self, offer: Offer) -> str:
@@ -281,6 +280,7 @@ class BatchState(BatchOrder):
         del self.running[task_id]
         group = self.groups[instance[0]]
         group.running -= 1
+        group.placement.remove(task_id)
         self.unsettled = self.unsettled or (group.given_up and not group.running)
         if group.ready and group.spec.max_running:
             self.returned += 1  # there is room for another one

@@ -9,6 +9,10 @@
 | `exists(gpu)`      | it is there, with any value                                                          |
 | `!exists(gpu)`     | it is not                                                                            |
 
+Marathon's notation is accepted too: `rack:IS:r1`, `rack:CLUSTER:r1`, `os:LIKE:REGEX`, `os:UNLIKE:REGEX`, and the
+*relations* `hostname:UNIQUE`, `rack:MAX_PER:2`, `rack:CLUSTER` and `zone:GROUP_BY[:3]`. A relation depends on where the
+other tasks run. This module only checks that the agent has its attribute; scoring.py does the rest.
+
 `hostname`, `agent` (the agent's id) and `isolation` (`cgroups`, `process`) may be used as attribute names. Numbers
 are compared as numbers: `2.0` is `2`. The handling of absent attributes follows Mesos' offer constraints
 (include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
@@ -38,7 +42,23 @@ MAX_PATTERN_CHARS = 256
 
 _COMPARISON = re.compile(r"\s*([^=!~]*?)\s*(==|!=|=~|!~)\s*(.*?)\s*", re.DOTALL)
 _EXISTENCE = re.compile(r"\s*(!?)\s*exists\s*\(\s*(.*?)\s*\)\s*", re.DOTALL)
-_FIX = "write NAME==VALUE, NAME!=VALUE, NAME=~REGEX, NAME!~REGEX, exists(NAME) or !exists(NAME)"
+_MARATHON = re.compile(r"([^:=!~]*):(UNIQUE|MAX_PER|GROUP_BY|CLUSTER|IS|LIKE|UNLIKE)(?::(.*))?", re.DOTALL)
+_ALIASES = {"IS": "==", "CLUSTER": "==", "LIKE": "=~", "UNLIKE": "!~"}
+_FIX = (
+    "write NAME==VALUE, NAME!=VALUE, NAME=~REGEX, NAME!~REGEX, exists(NAME) or !exists(NAME); or NAME:UNIQUE, "
+    "NAME:MAX_PER:N, NAME:GROUP_BY[:N] or NAME:CLUSTER"
+)
+MAX_CONSTRAINTS = 100
+"""Limit on the constraints of one spec."""
+
+Site = dict[str, str]
+"""All that constraints can name of an agent: its attributes, `hostname`, `agent` and `isolation`."""
+
+
+def site_of(offer: Offer) -> Site:
+    """Return the site of an offer's agent."""
+    attributes = {one.name: one.value for one in offer.attributes}
+    return attributes | {"hostname": offer.hostname, "agent": offer.agent_id, "isolation": offer.isolation}
 
 
 class Operator(enum.StrEnum):
@@ -48,6 +68,10 @@ class Operator(enum.StrEnum):
     MATCHES_NOT = "!~"
     EXISTS = "exists"
     EXISTS_NOT = "!exists"
+    UNIQUE = "UNIQUE"
+    MAX_PER = "MAX_PER"
+    GROUP_BY = "GROUP_BY"
+    CLUSTER = "CLUSTER"
 
 
 class Constraint(msgspec.Struct, frozen=True):
@@ -57,9 +81,16 @@ class Constraint(msgspec.Struct, frozen=True):
     """An attribute, or `hostname`, `agent`, `isolation`."""
     operator: Operator
     value: str = ""
-    """The canonical value, or the regular expression; empty for (non-)existence."""
+    """The canonical value, the regular expression, or a relation's number; empty if there is none."""
+
+    @property
+    def is_relation(self) -> bool:
+        """Whether the constraint depends on where other tasks run."""
+        return self.operator in (Operator.UNIQUE, Operator.MAX_PER, Operator.GROUP_BY, Operator.CLUSTER)
 
     def __str__(self) -> str:
+        if self.is_relation:
+            return f"{self.name}:{self.operator}:{self.value}".removesuffix(":")
         if self.operator in (Operator.EXISTS, Operator.EXISTS_NOT):
             return f"{self.operator}({self.name})"
         return f"{self.name}{self.operator}{self.value}"
@@ -68,7 +99,7 @@ class Constraint(msgspec.Struct, frozen=True):
         """None if the offer's agent meets the constraint; otherwise a human-readable reason."""
         found = self._value_in(offer)
         match self.operator:
-            case Operator.EXISTS:
+            case Operator.EXISTS | Operator.UNIQUE | Operator.MAX_PER | Operator.GROUP_BY | Operator.CLUSTER:
                 met = found is not None
             case Operator.EXISTS_NOT:
                 met = found is None
@@ -112,7 +143,13 @@ def parse_constraint(text: str) -> Constraint:
     if existence := _EXISTENCE.fullmatch(text):
         operator = Operator.EXISTS_NOT if existence[1] else Operator.EXISTS
         return Constraint(_checked_name(text, existence[2]), operator)
-    comparison = _COMPARISON.fullmatch(text)
+    written = text
+    if marathon := _MARATHON.fullmatch(text.strip().removeprefix("@")):
+        name, word, value = marathon.groups("")
+        if word not in _ALIASES or (word == Operator.CLUSTER and not value):
+            return _relation(text, name, Operator(word), value)
+        written = name + _ALIASES[word] + value
+    comparison = _COMPARISON.fullmatch(written)
     if not comparison:
         raise resource_text.invalid("constraint", text, "is not a constraint", _FIX)
     name, operator, value = _checked_name(text, comparison[1]), Operator(comparison[2]), comparison[3]
@@ -126,6 +163,14 @@ def parse_constraint(text: str) -> Constraint:
         return Constraint(name, operator, _canonical(name, value))
     except InvalidInput as problem:
         raise resource_text.invalid("constraint", text, "has a value that no attribute has", str(problem)) from None
+
+
+def _relation(text: str, name: str, operator: Operator, number: str) -> Constraint:
+    if number and operator is Operator.UNIQUE:
+        raise resource_text.invalid("constraint", text, "has a value after UNIQUE", f"write {name}:MAX_PER:N")
+    if (number or operator is Operator.MAX_PER) and not re.fullmatch(r"[1-9][0-9]{0,5}", number):
+        raise resource_text.invalid("constraint", text, "needs a number from 1 to 999999", f"write {name}:{operator}:2")
+    return Constraint(_checked_name(text, name), operator, number)
 
 
 def _checked_name(text: str, name: str) -> str:

@@ -41,14 +41,10 @@ def fill(
     return bundles, available
 
 
-def spread(capacities: Sequence[int], count: int) -> list[int]:
-    """Distribute up to `count` tasks as evenly as the agents' `capacities` allow. Returns the number per agent."""
-    shares = [0] * len(capacities)
-    # Smallest agent first: the others share the tasks that do not fit there.
-    for number, agent in enumerate(sorted(range(len(capacities)), key=capacities.__getitem__)):
-        shares[agent] = min(capacities[agent], count // (len(capacities) - number))
-        count -= shares[agent]
-    return shares
+def take_from(free: list[Resources], wanted: Resources, ports: int, fixed: Sequence[int], index: int) -> bool:
+    """Subtract one task's resources from `free[index]`. Returns False, and changes nothing, if they do not fit."""
+    bundles, free[index] = fill(free[index], wanted, ports, 1, fixed)
+    return bool(bundles)
 
 
 def times(scalars: Resources, count: int) -> Resources:

@@ -7,17 +7,19 @@ and `{"do": …}` with `restart`, `retry`, `rollback`, `remove` or `show`. Each 
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
 import msgspec
 
 from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES
 from mesos_actor.actors.schedulers.service_copies import is_over
+from mesos_actor.actors.schedulers.service_placement import ServicePlan
 from mesos_actor.actors.schedulers.service_state import ServiceState
+from mesos_actor.actors.schedulers.sites import Sites
 from mesos_actor.actors.schedulers.specs import ServiceSpec, service_spec
-from mesos_actor.actors.schedulers.task_shape import SPREAD, duration_ms
+from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.scheduler import Instruction
@@ -44,6 +46,7 @@ class Service(Framework):
         self.declared: list[tuple[int, int]] | None = None
         #: The deadline of the wake-up timer; 0 if it is not set.
         self.wake_us = 0
+        self.sites = Sites({})
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -58,6 +61,7 @@ class Service(Framework):
     def on_start(self) -> None:
         self.state = ServiceState(self.spec, self.kept)
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
+        self.sites = Sites(self.kept)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         launched = dict(self.state.launched())
@@ -67,19 +71,17 @@ class Service(Framework):
         self._go_on()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        now_us, spreads = self._now_us(), self.state.spec.placement == SPREAD
-        there = Counter(agent_id for _, agent_id in self.state.launched())
-        ordered = sorted(offers, key=lambda offer: there[offer.agent_id], reverse=not spreads)
-        for number, offer in enumerate(ordered):
-            # To spread, each offer gets an equal share of the missing copies, rounded up.
-            missing = sum(len(one.copies) for one in self.state.missing(now_us))
-            tasks = self.state.place(offer, now_us, -(-missing // (len(offers) - number)) if spreads else missing)
+        now_us = self._now_us()
+        plan = ServicePlan(self.state, self.sites, offers, now_us)
+        for offer, share, refusal in zip(offers, plan.shares, plan.refusals, strict=True):
+            tasks = self.state.place(offer, now_us, share)
             self._keep()
             if tasks:
                 self.accept(offer, tasks)
                 self.on_launched(tasks, offer)
             else:
-                self.decline(offer, why=self.state.refusal(offer, now_us))
+                self.decline(offer, why=refusal)
+        self.sites.save(self.persist, self.state.launched)
         self._go_on()
 
     def on_update(self, status: Status) -> None:
@@ -183,8 +185,10 @@ class Service(Framework):
         if wanted != self.declared:
             if missing:
                 role = Role(self.spec.role)
-                spread = self.state.spec.placement == SPREAD
-                self.request_demand(Demand(role, one.version.resources, len(one.copies), spread) for one in missing)
+                extra = EXTRA_CANDIDATES if self.state.spec.instances > 1 else 0
+                self.request_demand(
+                    Demand(role, one.version.resources, len(one.copies) + extra, spread=True) for one in missing
+                )
                 self.revive()
             else:
                 self.suppress()

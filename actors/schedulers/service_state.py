@@ -24,7 +24,6 @@ from mesos_actor.actors.schedulers.service_copies import (
     is_own_fault,
 )
 from mesos_actor.actors.schedulers.service_version import Version
-from mesos_actor.actors.schedulers.spec_checks import MAX_INSTANCES
 from mesos_actor.actors.schedulers.specs import STOP_FIRST, ServiceSpec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
@@ -304,18 +303,13 @@ class ServiceState(ServiceCopies):
             found += [Missing(self.wanted, waiting, self._launch_successor)] if waiting else []
         return found
 
-    def refusal(self, offer: Offer, now_us: int) -> str:
-        """Why the missing copies cannot use the offer; empty if it is only too small, or none are missing."""
-        return next((problem for one in self.missing(now_us) if (problem := one.version.refusal(offer))), "")
-
-    def place(self, offer: Offer, now_us: int, most: int = MAX_INSTANCES) -> list[Task]:
-        """The tasks to launch on this offer, at most `most`."""
+    def place(self, offer: Offer, now_us: int, share: Sequence[Missing] | None = None) -> list[Task]:
+        """The tasks to launch on this offer: those of `share`, by default all that are missing and fit."""
         tasks: list[Task] = []
         available, room_bytes = offer.resources, MAX_TASKS_BYTES
-        for version, copies, launch in self.missing(now_us):
+        for version, copies, launch in self.missing(now_us) if share is None else share:
             if version.refusal(offer) is None:
-                limit = min(len(copies), most - len(tasks))
-                bundles, available, room_bytes = version.fit(available, limit, room_bytes)
+                bundles, available, room_bytes = version.fit(available, len(copies), room_bytes)
                 for copy, bundle in zip(copies, bundles, strict=False):
                     tasks.append(launch(copy, version, bundle, offer.agent_id, now_us))
         return tasks

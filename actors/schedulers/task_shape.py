@@ -8,28 +8,28 @@ import msgspec
 
 from mesos_actor.actors.schedulers.carried_file import CarriedFile
 from mesos_actor.actors.schedulers.check_table import CheckTable, HealthCheckTable
-from mesos_actor.actors.schedulers.constraints import KEEPS_LIMITS, Constraint, parse_constraint
+from mesos_actor.actors.schedulers.constraints import KEEPS_LIMITS, MAX_CONSTRAINTS, Constraint, parse_constraint
 from mesos_actor.actors.schedulers.container_table import ContainerTable
 from mesos_actor.actors.schedulers.durations import Amount as Amount
 from mesos_actor.actors.schedulers.durations import duration_ms as duration_ms
 from mesos_actor.actors.schedulers.placement import port_numbers
+from mesos_actor.actors.schedulers.scoring import PACK, SPREAD
 from mesos_actor.actors.schedulers.spec_checks import (
     check_text,
 )
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.check_values import HEALTH, READINESS
-from mesos_actor.protocol.messages.values import NO_LIMITS, Command, Task, TaskLimits, Uri
+from mesos_actor.protocol.messages.values import NO_LIMITS, Command, Task, TaskLimits
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import SIZED_NAMES, milli_of, shown
 from mesos_actor.protocol.validation.limit_text import parse_limits, parse_rlimits
 from mesos_actor.protocol.validation.limits import limits_error
 from mesos_actor.protocol.validation.output_limit import parse_output
-from mesos_actor.protocol.validation.rules import command_error, uri_error
+from mesos_actor.protocol.validation.rules import command_error
+from mesos_actor.protocol.validation.uris import parse_uri, uri_error
 
 MAX_AGENT_LOSSES = 3
 """The default of `max_agent_losses`: a task that crashes its host must not crash every host in turn."""
-
-SPREAD, PACK = "spread", "pack"
 
 
 class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -54,7 +54,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Retention of stdout and of stderr, as file size and number of files: `100MiB:3`. Default: the agent's setting."""
     env: dict[str, str] = {}
     uris: tuple[str, ...] = ()
-    """Files to put into the sandbox. Absolute paths refer to the agent, relative paths to the submitting host."""
+    """Files to put into the sandbox. Absolute paths refer to the agent, relative paths to the submitting host.
+    A URL may have options: `https://host/app.tgz#sha256=HEX&extract`."""
     files: tuple[CarriedFile, ...] = ()
     """The contents of the relative `uris`, as read on the submitting host."""
     cwd: str = ""
@@ -67,9 +68,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The task's container: `{image = "python:3.12", network = "none"}`. By default the task runs on the host, with the
     agent's standard setup. Agents without container support fail the task."""
     constraints: tuple[str, ...] = ()
-    """`rack==r1`, `hostname!=h3`, `os=~debian.*`, all of which an agent must meet."""
+    """`rack==r1`, `hostname!=h3`, `os=~debian.*`, `hostname:UNIQUE`, `zone:GROUP_BY:3`; all must be met."""
     placement: str = SPREAD
-    """`spread`: over as many agents as possible. `pack`: on as few as possible."""
+    """`spread`: over as many zones and agents as possible. `pack`: on as few agents as possible."""
     kill_grace: Amount = 3
     max_agent_losses: int = MAX_AGENT_LOSSES
     """An instance is not relaunched after this many consecutive agents were lost while running it, because it may have
@@ -129,7 +130,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             argv=argv,
             shell=bool(self.shell),
             env=self.env,
-            uris=(*(Uri(path=path) for path in self.uris), *(file.to_uri() for file in self.files)),
+            uris=(*map(parse_uri, self.uris), *(file.to_uri() for file in self.files)),
             user=self.user,
             cwd=self.cwd,
             terminal=self.terminal,
@@ -140,6 +141,10 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:
         """The spec's constraints and, if it has limits, the constraint that the agent enforces them."""
+        if len(self.constraints) > MAX_CONSTRAINTS:
+            raise InvalidInput(
+                f"{where}.constraints: {len(self.constraints)} are too many; write at most {MAX_CONSTRAINTS}"
+            )
         try:
             asked = tuple(parse_constraint(text) for text in self.constraints)
         except InvalidInput as error:
@@ -195,7 +200,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         for file in self.files:
             check_text(file.name, f"{where}.uris")
         for path in self.uris:
-            if problem := uri_error(Uri(path=path)):
-                raise InvalidInput(f"{where}.uris: {problem}; give files that are on the agents")
+            if problem := uri_error(parse_uri(path, f"{where}.uris")):
+                raise InvalidInput(f"{where}.uris: {problem}")
         if problem := command_error(self.to_command(), "a task"):
             raise InvalidInput(f"{where}: {problem}")

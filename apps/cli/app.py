@@ -22,6 +22,7 @@ CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_I
 MODULES: dict[str, tuple[str, ...]] = {
     "serve": ("start", "init"),
     "work": ("run", "submit", "wait", "kill", "teardown", "logs"),
+    "files": ("files",),
     "exec_command": ("exec", "attach", "signal"),
     "show": ("status", "agents", "frameworks", "tasks", "offers", "roles", "why", "top"),
     "discovery": ("endpoints", "dns"),

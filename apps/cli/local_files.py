@@ -90,6 +90,7 @@ class _TooLarge(InvalidInput):
         super().__init__(
             f"uris: {path!r} has more than {MAX_CARRIED_BYTES >> 20} MiB, packed if it is a directory, too much "
             f"to travel with a task{mostly}: put it where the agents can read it, and name it by its absolute path"
+            " or its URL"
         )
 
 

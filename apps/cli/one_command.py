@@ -146,7 +146,7 @@ def one_command(
         typer.Option(
             metavar="PATH",
             help="Put into its sandbox: a file or directory of this host by a relative path, a file of the agent by an "
-            "absolute one; may be repeated.",
+            "absolute one, or an http(s) URL with options such as #sha256=HEX&extract; may be repeated.",
         ),
     ] = None,
     stdout: Annotated[
@@ -171,7 +171,7 @@ def one_command(
     ] = 0,
     role: Annotated[str, typer.Option(help="The role to take offers in.")] = "*",
     constraint: Annotated[
-        list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1.")
+        list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
     ] = None,
     placement: Annotated[
         str,

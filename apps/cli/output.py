@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
 from mesos_actor.runtime.standard_streams import complain
@@ -37,16 +37,20 @@ def print_rows(rows: Sequence[Row], columns: Sequence[Column], as_json: bool, em
     if not rows:
         note(empty)
         return
+    heading, *lines = table_lines(rows, columns)
+    print(f"\x1b[1m{heading}\x1b[0m" if sys.stdout.isatty() else heading, *lines, sep="\n")
+
+
+def table_lines(rows: Sequence[Row], columns: Sequence[Column]) -> Iterator[str]:
+    """Yield the heading and the rows of a table, aligned."""
     cells = [[c.heading for c in columns], *([_cell(c.text(row)) for c in columns] for row in rows)]
     widths = [max(len(line[i]) for line in cells) for i in range(len(columns))]
-    heading = sys.stdout.isatty()
-    for number, line in enumerate(cells):
+    for line in cells:
         padded = (
             text.rjust(width) if column.right else text.ljust(width)
             for text, width, column in zip(line, widths, columns, strict=True)
         )
-        text = "  ".join(padded).rstrip()
-        print(f"\x1b[1m{text}\x1b[0m" if heading and number == 0 else text)
+        yield "  ".join(padded).rstrip()
 
 
 def _cell(value: Any) -> str:

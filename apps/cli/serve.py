@@ -58,7 +58,10 @@ def start(
     resources: Annotated[
         str | None, typer.Option(help="What the agent offers: 'cpus:4;mem:8GiB'. The rest is detected.")
     ] = None,
-    attributes: Annotated[str | None, typer.Option(help="Facts about the agent: 'rack:r1;os:debian'.")] = None,
+    attributes: Annotated[
+        str | None,
+        typer.Option(help="Facts about the host: 'rack:r1;os:debian'. region and zone are its fault domain."),
+    ] = None,
     isolation: Annotated[
         str | None,
         typer.Option(

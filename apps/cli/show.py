@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+import sys
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any
 
@@ -100,12 +100,6 @@ ROLES = (
     Column("SHARE", lambda row: f"{row['share_millionths'] / 10_000:.1f} %", right=True),
     Column("FRAMEWORKS", "frameworks", right=True),
 )
-COUNTED = (
-    ("limit MiB", "memory_limit_bytes", 2**20),
-    ("peak MiB", "memory_peak_bytes", 2**20),
-    ("throttled s", "throttled_ms", 1_000),
-)
-"""Columns of `top`: (heading, row field, divisor that converts to the heading's unit)."""
 REFUSALS = (
     Column("HOST", "hostname"),
     Column("AGENT", "agent_id"),
@@ -308,10 +302,6 @@ def _words(step: dict[str, Any]) -> tuple[str, str, str]:
     return step["state"], step["reason"], step["message"]
 
 
-MAX_SILENT = 5
-"""Maximum unresponsive agents listed below the table of `top`."""
-
-
 def top(
     interval: Annotated[
         float, typer.Option(metavar="SECONDS", help="How often to look again.", parser=seconds(0.2))
@@ -322,65 +312,11 @@ def top(
     insecure: Insecure = False,
     timeout: Timeout = 5.0,
 ) -> None:
-    """A live view of the running tasks and what they use, busiest first. Ctrl-C ends it."""
-    from rich.console import Console
-    from rich.live import Live
+    """A live view of the running tasks and what they use, busiest first. q or Ctrl-C ends it."""
+    from mesos_actor.apps.cli.top_view import show_live, take_sample
+    from mesos_actor.runtime.client import blocking
 
-    console = Console()
-    if once or not console.is_terminal:
-        console.print(_picture(*_usage(masters, key_dir, insecure, timeout), []))
-        return
-    before: Sequence[Row] = []
-    with Live(console=console, auto_refresh=False, screen=True) as live:
-        while True:
-            rows, silent = _usage(masters, key_dir, insecure, timeout)
-            live.update(_picture(rows, silent, before), refresh=True)
-            before = rows
-            time.sleep(interval)
-
-
-def _usage(masters: str, key_dir: str, insecure: bool, timeout: float) -> tuple[Sequence[Row], Sequence[str]]:
-    from mesos_actor.runtime.client import usage
-
-    return usage(masters, key_dir, insecure, timeout)
-
-
-def _picture(rows: Sequence[Row], silent: Sequence[str], before: Sequence[Row]) -> Any:
-    """Build the table of running tasks, busiest first. CPU is relative to one core, between two samples."""
-    from rich.table import Table
-
-    table = Table(title=f"{len(rows)} running tasks at {time.strftime('%H:%M:%S')}", title_justify="left")
-    if silent:
-        shown = ", ".join(silent[:MAX_SILENT]) + (", …" if len(silent) > MAX_SILENT else "")
-        table.caption = f"without what runs on agents that do not answer: {shown}"
-        table.caption_justify = "left"
-    # Only agents with cgroups count these.
-    counted = [column for column in COUNTED if any(row.get(column[1]) for row in rows)]
-    for heading in (
-        "task",
-        "agent",
-        "cpu %",
-        "cpu time s",
-        "memory MiB",
-        "processes",
-        *(heading for heading, _, _ in counted),
-    ):
-        table.add_column(heading, justify="left" if heading in ("task", "agent") else "right")
-    earlier = {row["container_id"]: row for row in before}
-
-    def busy(row: Row) -> float:
-        past = earlier.get(row["container_id"])
-        elapsed_us = row["timestamp_us"] - past["timestamp_us"] if past else 0
-        return 100_000 * (row["cpu_time_ms"] - past["cpu_time_ms"]) / elapsed_us if past and elapsed_us > 0 else 0.0
-
-    for row in sorted(rows, key=lambda row: (-busy(row), row["container_id"]))[:40]:
-        table.add_row(
-            row["task_id"],
-            row["agent_id"],
-            f"{busy(row):.1f}" if earlier else "-",
-            f"{row['cpu_time_ms'] / 1000:.2f}",
-            f"{row['rss_bytes'] / 2**20:.1f}",
-            str(row["processes"]),
-            *(f"{row[name] / unit:.1f}" if row.get(name) else "-" for _, name, unit in counted),
-        )
-    return table
+    if once or not sys.stdout.isatty():
+        print("\n".join(blocking(masters, key_dir, insecure, timeout, take_sample).lines()))
+    else:
+        blocking(masters, key_dir, insecure, timeout, lambda client: show_live(client, interval))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 import time
 from functools import partial
 from pathlib import Path
@@ -24,7 +23,7 @@ from mesos_actor.apps.cli.one_command import (
     with_task_options,
 )
 from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout, seconds, whole
-from mesos_actor.apps.cli.output import dropped_text, fail, note, truncated_text
+from mesos_actor.apps.cli.output import fail, note
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.standard_streams import say
 
@@ -323,16 +322,9 @@ def logs(
     timeout: Timeout = 5.0,
 ) -> None:
     """Print what a task wrote, straight from its agent; also after it ended, as long as the master remembers it."""
-    from mesos_actor.runtime.client import read_log
+    from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
+    from mesos_actor.runtime.sandbox_client import check_path
 
     path = file or ("stderr" if stderr else "stdout")
-
-    def dropped(size_bytes: int) -> None:
-        note(dropped_text(task, path, size_bytes))
-
-    def truncated() -> None:
-        note(truncated_text(task, path))
-
-    for piece in read_log(masters, key_dir, insecure, timeout, task, framework, path, follow, tail, dropped, truncated):
-        sys.stdout.buffer.write(piece)
-        sys.stdout.buffer.flush()
+    check_path(path, "--file")
+    in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: print_file(box, path, -tail, follow))

@@ -19,6 +19,8 @@ from mesos_actor.isolation.exec_sessions.port import ExecPort
 from mesos_actor.isolation.host_resources import detect, measure
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.output.watch import BoundedOutput, OutputWatch
+from mesos_actor.isolation.pipeline.downloads import Downloads
+from mesos_actor.isolation.pipeline.fetch import Sources
 from mesos_actor.isolation.sandbox import FileSandbox
 from mesos_actor.isolation.selection import Choice, choose
 from mesos_actor.protocol import environment
@@ -44,6 +46,7 @@ class AgentAssembly:
         self._config = config
         self._has_master = has_master
         self._log = log
+        self._downloads = Downloads(config.agent_settings(Resources(), masters=()))
         self._transport = transport
         self.http: AgentHttp | None = None
 
@@ -61,7 +64,9 @@ class AgentAssembly:
 
             self.http = AgentHttp(runtime, config, work_dir, keys, listen)
         runtime.add_port("containerizer", KeptKeys(containers, self._executor_environment, self._revoke_executor))
-        runtime.add_port("sandbox", FileSandbox(work_dir, containers.is_live))
+        runtime.add_port(
+            "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self._downloads.shrink(0))
+        )
         runtime.add_port("exec", sessions)
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)
@@ -103,6 +108,7 @@ class AgentAssembly:
             confine_all=self._config.confine_all,
             container_subnet=self._config.container_subnet,
             settings=settings,
+            sources=Sources(self._downloads, self._config.volume_roots if self._config.confine_all else None),
         )
         names = ("linux" if isolation == "cgroups" else isolation, *self._config.containerizers)
         try:

@@ -33,6 +33,7 @@ async def master_gateway(
         directory=str(directory),
         authorized="" if keys is None else str(keys.authorized),
         hostname=config.hostname,
+        attributes=config.attributes,
         trust=config.http_trust,
         announce=config.announce,
         log_json=config.log_json,

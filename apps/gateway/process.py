@@ -44,7 +44,11 @@ class Gateway:
         self._keys = None if authorized is None else load_keys(authorized.parent)
         hostnames = (config.hostname, *(host_and_port("masters", one)[0] for one in config.masters))
         self._server = HttpServer("", 0, Credentials(authorized, config.trust, hostnames), FairQueue())
-        self._actor = MasterGateway(GatewaySettings(masters=master_addresses(config.masters), hostname=config.hostname))
+        self._actor = MasterGateway(
+            GatewaySettings(
+                masters=master_addresses(config.masters), hostname=config.hostname, attributes=config.attributes
+            )
+        )
 
     def _transport(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         return ZmqTransport(security=self._keys, on_deliver=deliver, on_link_lost=lost)

@@ -14,6 +14,7 @@ import time
 
 import msgspec
 
+from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.runtime.logs import Log
 
 RESTART_INTERVAL_S = 2.0
@@ -36,6 +37,7 @@ class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
     announce: str
     log_json: bool
     log_level: str
+    attributes: Attributes = Attributes()
 
 
 class GatewaySupervisor:

@@ -24,7 +24,7 @@ from mesos_actor.isolation.images.disk import open_regular
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.output.files import STREAMS, written_bytes
 from mesos_actor.isolation.pipeline.command import CommandError, owner_of
-from mesos_actor.isolation.pipeline.fetch import Reader, fetch
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
@@ -55,6 +55,7 @@ class WatchOptions(msgspec.Struct, frozen=True):
     init: bool = False
     pids_limit: int = 0
     pause_s: float = ENGINE_PAUSE_S
+    sources: Sources = DEFAULT_SOURCES
 
 
 class ContainerThread:
@@ -138,7 +139,14 @@ class ContainerThread:
     def _fetch(self, launch: LaunchContainer) -> None:
         if launch.command.uris:
             rights = rights_of(launch.command.user)
-            fetch(launch.command.uris, self._sandbox, self.cancelled, rights, launch.resources.disk_bytes())
+            fetch(
+                launch.command.uris,
+                self._sandbox,
+                self.cancelled,
+                rights,
+                launch.resources.disk_bytes(),
+                self._options.sources,
+            )
 
     def _image(self, launch: LaunchContainer) -> str:
         """Make the image available according to the pull policy. Returns its name in the engine."""

@@ -40,6 +40,7 @@ from mesos_actor.isolation.docker.threads import EngineCalls
 from mesos_actor.isolation.pipeline.answers import NEVER_RAN, NOT_KNOWN, recovered_of
 from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of, sandboxes_of
 from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.errors import InvalidInput
@@ -107,6 +108,7 @@ class DockerContainerizer:
         exit_repeat_us: int = EXIT_REPEAT_US,
         pause_s: float = 1.0,
         pids_limit: int = 0,
+        sources: Sources = DEFAULT_SOURCES,
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._executor_environment = executor_environment
@@ -114,7 +116,7 @@ class DockerContainerizer:
         self._exit_repeat_us = exit_repeat_us
         self._key = agent_key(str(self._work_dir))
         roots = tuple(os.path.realpath(root) for root in volume_roots)
-        self._options = WatchOptions(self._key, roots, init, pids_limit, pause_s)
+        self._options = WatchOptions(self._key, roots, init, pids_limit, pause_s, sources)
         self._containers: dict[ContainerId, _Container] = {}
         #: This agent's containers found in the engine at startup and not claimed yet.
         self._found: dict[ContainerId, EngineState] = {}

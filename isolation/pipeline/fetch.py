@@ -1,4 +1,4 @@
-"""The fetcher: copies or unpacks files into a task's sandbox before the task starts.
+"""The fetcher: copies, downloads or unpacks files into a task's sandbox before the task starts.
 
 An agent thread copies files; a process running as the task's user unpacks archives (archive_process.py). Nothing is
 written through a symlink, outside the sandbox or beyond the limits.
@@ -6,20 +6,21 @@ written through a symlink, outside the sandbox or beyond the limits.
 
 from __future__ import annotations
 
-import hashlib
 import os
 import stat
 import threading
 from collections.abc import Iterable
-from io import BufferedRandom, BufferedReader
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.pipeline.archive import TAR_ENDINGS, ZIP_ENDINGS, is_archive
 from mesos_actor.isolation.pipeline.archive_process import ArchiveOrder, unpack_apart
+from mesos_actor.isolation.pipeline.downloads import Downloads, Opened, verify
 from mesos_actor.isolation.pipeline.fetch_target import FetchError, Target, relative_parts
 from mesos_actor.protocol.messages.values import Uri
+from mesos_actor.protocol.validation.uris import public_name
 
 MAX_BYTES = 16 << 30
 """Maximum total bytes fetched into one sandbox."""
@@ -45,11 +46,36 @@ class Reader:
     def may_read(self, descriptor: int) -> bool:
         """Whether the permission bits allow this user to open the file. Checks the open file, because its name may
         refer to another file by now."""
-        real = Path(f"/proc/self/fd/{descriptor}").readlink()
+        real = _real_path(descriptor)
         try:
             return self._may(os.fstat(descriptor), 4) and all(self._may(parent.stat(), 1) for parent in real.parents)
         except OSError:
             return False  # it was moved away meanwhile
+
+
+class Sources(NamedTuple):
+    """An agent's means and rules for fetching."""
+
+    downloads: Downloads = Downloads()
+    shared_roots: tuple[str, ...] | None = None
+    """Set if all tasks are confined. Outside these directories only world-readable files are fetched then: other
+    sandboxes and the agent's keys are hidden from a task, and must not be copied in for it."""
+
+    def check_readable(self, descriptor: int, reader: Reader | None) -> None:
+        """Raise FetchError unless the task may have this open file of the host."""
+        if reader is not None and not reader.may_read(descriptor):
+            raise FetchError("the task's user may not read it")
+        if self.shared_roots is not None and not Reader(-1, ()).may_read(descriptor):
+            real = _real_path(descriptor)
+            if not any(real.is_relative_to(os.path.realpath(root)) for root in self.shared_roots):
+                raise FetchError("with --confine-all, a file must be readable by all users, or be in --volume-roots")
+
+
+DEFAULT_SOURCES = Sources()
+
+
+def _real_path(descriptor: int) -> Path:
+    return Path(f"/proc/self/fd/{descriptor}").readlink()
 
 
 def source_of(uri: Uri) -> Path:
@@ -61,7 +87,7 @@ def source_of(uri: Uri) -> Path:
             raise FetchError(f"uri {text!r}: the host of a file:// URL must be empty or 'localhost'")
         text = unquote(parts.path)
     elif "://" in text:
-        raise FetchError(f"uri {text!r}: only absolute paths and file:// URLs can be fetched")
+        raise FetchError(f"uri {text!r}: only absolute paths and file://, http:// and https:// URLs can be fetched")
     if not text.startswith("/") or "\0" in text:
         raise FetchError(f"uri {uri.path!r}: expected an absolute path or a file:// URL")
     return Path(text)
@@ -73,6 +99,7 @@ def fetch(
     cancelled: threading.Event,
     owner: tuple[int, int, Reader] | None = None,
     disk_bytes: int = 0,
+    sources: Sources = DEFAULT_SOURCES,
 ) -> None:
     """Fetch `uris` into the sandbox, in order. `owner` is the (uid, gid, reader) of a task that runs as another user,
     who then owns the sandbox and its contents. `disk_bytes`, the task's disk request, limits the bytes written unless
@@ -92,18 +119,26 @@ def fetch(
         for uri in uris:
             check()
             try:
-                _fetch_one(uri, sandbox, target, owner[2] if owner else None, ids, cancelled)
+                if uri.is_download:
+                    name = Path(unquote(urlsplit(uri.path).path)).name
+                    source = sources.downloads.open(uri, Path(sandbox).parent, target.left_bytes, cancelled)
+                else:
+                    name, source = _open_local(uri)
+                with source:
+                    if uri.data is None and not uri.is_download:
+                        sources.check_readable(source.fileno(), owner[2] if owner else None)
+                    _store(uri, name, source, sandbox, target, owner, cancelled)
             except FetchError as error:
                 text = str(error)
-                text = text if text.startswith("uri ") else f"uri {uri.path!r}: {text}"
+                text = text if text.startswith("uri ") else f"uri {public_name(uri)!r}: {text}"
                 raise FetchError(text, error.full) from None
             except OSError as error:
                 full = error.errno in FULL_ERRNOS
                 where = " on the agent's host" if uri.data is None and isinstance(error, FileNotFoundError) else ""
-                raise FetchError(f"uri {uri.path!r}: {error.strerror or error}{where}", full) from None
+                raise FetchError(f"uri {public_name(uri)!r}: {error.strerror or error}{where}", full) from None
 
 
-def _opened(path: Path) -> BufferedReader | BufferedRandom:
+def _opened(path: Path) -> Opened:
     """Open a file on this host."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY)
     if stat.S_ISREG(os.fstat(descriptor).st_mode):
@@ -112,7 +147,7 @@ def _opened(path: Path) -> BufferedReader | BufferedRandom:
     raise FetchError("not a regular file")
 
 
-def _carried(data: bytes) -> BufferedReader | BufferedRandom:
+def _carried(data: bytes) -> Opened:
     """Wrap data sent with the task in an in-memory file."""
     file = os.fdopen(os.memfd_create("uri", os.MFD_CLOEXEC), "w+b")
     file.write(data)
@@ -120,36 +155,42 @@ def _carried(data: bytes) -> BufferedReader | BufferedRandom:
     return file
 
 
-def _fetch_one(
+def _open_local(uri: Uri) -> tuple[str, Opened]:
+    """The name and the content of a file that needs no download."""
+    if uri.data is not None:
+        return Path(uri.path).name, _carried(uri.data)
+    path = source_of(uri)
+    return path.name, _opened(path)
+
+
+def _store(
     uri: Uri,
+    name: str,
+    source: Opened,
     sandbox: str,
     target: Target,
-    reader: Reader | None,
-    ids: tuple[int, int] | None,
+    owner: tuple[int, int, Reader] | None,
     cancelled: threading.Event,
 ) -> None:
-    path = source_of(uri) if uri.data is None else Path(uri.path)
-    with _opened(path) if uri.data is None else _carried(uri.data) as source:
-        found = os.fstat(source.fileno())
-        if uri.data is None and reader is not None and not reader.may_read(source.fileno()):
-            raise FetchError("the task's user may not read it")
-        if uri.sha256 and (digest := hashlib.file_digest(source, "sha256").hexdigest()) != uri.sha256:
-            raise FetchError(f"its content is another one: its sha256 is {digest}, not {uri.sha256}")
-        source.seek(0)
-        named = relative_parts(uri.output_file, "output_file")
-        if not uri.extract:
-            of_file = stat.S_IMODE(found.st_mode) if uri.data is None else 0
-            mode = of_file | 0o644 | (0o111 if uri.executable else 0)
-            target.write(named or (path.name,), source, mode)
+    if not uri.is_download:  # a download is verified before it is cached
+        verify(source, uri.sha256)
+    below = relative_parts(uri.output_file, "output_file")
+    if not uri.extract:
+        of_file = stat.S_IMODE(os.fstat(source.fileno()).st_mode) if uri.data is None else 0
+        parts = below or relative_parts(name, "the file's name")
+        target.write(parts, source, of_file | 0o644 | (0o111 if uri.executable else 0))
+        name, below = parts[-1], ()
+        if not (uri.auto_extract and is_archive(name)):
             return
-        if not is_archive(path.name):
-            known = ", ".join(TAR_ENDINGS + ZIP_ENDINGS)
-            raise FetchError(f"extract: the name must end in one of {known}")
-        order = ArchiveOrder(
-            name=path.name.encode(errors="replace").decode(),
-            below=named,
-            max_bytes=target.left_bytes,
-            max_members=MAX_MEMBERS,
-            user=None if ids is None or reader is None else (*ids, sorted(reader.groups)),
-        )
-        target.left_bytes -= unpack_apart(source, order, sandbox, cancelled)
+    if not is_archive(name):
+        known = ", ".join(TAR_ENDINGS + ZIP_ENDINGS)
+        raise FetchError(f"extract: the name must end in one of {known}")
+    order = ArchiveOrder(
+        name=name.encode(errors="replace").decode(),
+        below=below,
+        max_bytes=target.left_bytes,
+        max_members=MAX_MEMBERS,
+        user=None if owner is None else (*owner[:2], sorted(owner[2].groups)),
+    )
+    os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's
+    target.left_bytes -= unpack_apart(source, order, sandbox, cancelled)

@@ -22,9 +22,10 @@ from mesos_actor.isolation.launcher.client import IDLE_S, LauncherClient
 from mesos_actor.isolation.pipeline.answers import NEVER_RAN, NOT_KNOWN, RECORD_LOST, exit_of, recovered_of, with_cause
 from mesos_actor.isolation.pipeline.cleanup import Cleaner
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, Isolator, IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name, sandboxes_of
-from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation, Sandbox
+from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation, Sandbox, queue_of
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal
@@ -97,10 +98,11 @@ class ProcessContainerizer:
         launcher_idle_s: float = IDLE_S,
         exit_repeat_us: int = EXIT_REPEAT_US,
         isolators: Sequence[Isolator] = (),
+        sources: Sources = DEFAULT_SOURCES,
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._isolation = Isolation(isolators, self._work_dir)
-        self._preparation = Preparation(self._work_dir, self._isolation, executor_environment)
+        self._preparation = Preparation(self._work_dir, self._isolation, executor_environment, sources)
         self._exit_repeat_us = exit_repeat_us
         self._client = LauncherClient(self._work_dir / "launcher", self._on_event, self._on_listed, launcher_idle_s)
         #: Containers by id, in order of launch or discovery. At most MAX_CONTAINERS.
@@ -225,7 +227,7 @@ class ProcessContainerizer:
             except NotPrepared as error:
                 return error
 
-        self._threads.run(work, lambda done: self._on_prepared(message, sandbox, container, done))
+        self._threads.run(work, lambda done: self._on_prepared(message, sandbox, container, done), queue_of(message))
 
     def _on_prepared(
         self, message: LaunchContainer, sandbox: Sandbox, container: _Container, done: Contribution | NotPrepared

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from mesos_actor.isolation.pipeline.command import CommandError, Owner, argv_of, directory_of, environment_of, owner_of
-from mesos_actor.isolation.pipeline.fetch import fetch
+from mesos_actor.isolation.pipeline.fetch import Sources, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
@@ -25,6 +25,11 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 
 _FULL = (28, 122)  # ENOSPC, EDQUOT
+
+
+def queue_of(launch: LaunchContainer) -> str:
+    """The thread queue for a slow launch. Each framework downloads in its own, so a slow server delays no other."""
+    return launch.framework_id if any(uri.is_download for uri in launch.command.uris) else ""
 
 
 class NotPrepared(Exception):
@@ -54,9 +59,11 @@ class Preparation:
         work_dir: Path,
         isolation: Isolation,
         executor_environment: Callable[[ContainerId], dict[str, str]] | None,
+        sources: Sources,
     ) -> None:
         self._work_dir = work_dir
         self._isolation = isolation
+        self._sources = sources
         self._executor_environment = executor_environment
 
     def is_slow(self, launch: LaunchContainer) -> bool:
@@ -96,7 +103,9 @@ class Preparation:
             if launch.command.uris:
                 owner = sandbox.owner
                 rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
-                fetch(launch.command.uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes())
+                fetch(
+                    launch.command.uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), self._sources
+                )
             if cancelled.is_set():
                 raise NotPrepared("fetch", "cancelled")
             return self.contribution(launch, sandbox)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -22,20 +23,30 @@ class Threads:
         self._count = count
         self._name = name
         self._closed = closed
-        self._pool: ThreadPoolExecutor | None = None
+        self._pools: dict[str, ThreadPoolExecutor] = {}
+        self._unfinished: Counter[str] = Counter()
 
-    def run(self, work: Callable[[], T], then: Callable[[T], None] | None = None) -> None:
+    def run(self, work: Callable[[], T], then: Callable[[T], None] | None = None, queue: str = "") -> None:
         """Call `work` on a thread, then `then` with its result on the loop, unless the pool is closed by then. `work`
-        must not raise: the exception would be lost."""
-        if self._pool is None:
-            self._pool = ThreadPoolExecutor(self._count, thread_name_prefix=self._name)
+        must not raise: the exception would be lost. A named `queue` has threads of its own while it has work."""
+        if queue not in self._pools:
+            self._pools[queue] = ThreadPoolExecutor(self._count, thread_name_prefix=self._name)
 
         def working() -> None:
             result = work()
             if then is not None:
                 self.on_loop(partial(then, result))
 
-        self._pool.submit(working)
+        submitted = self._pools[queue].submit(working)
+        if queue:
+            self._unfinished[queue] += 1
+            submitted.add_done_callback(lambda _: self.on_loop(partial(self._finished, queue)))
+
+    def _finished(self, queue: str) -> None:
+        self._unfinished[queue] -= 1
+        if not self._unfinished[queue]:
+            del self._unfinished[queue]
+            self._pools.pop(queue).shutdown(wait=False)
 
     def on_loop(self, call: Callable[[], None]) -> bool:
         """Schedule `call` on the loop; it is skipped after `close`. Returns False if the loop is already closed."""
@@ -53,5 +64,5 @@ class Threads:
 
     def close(self, *, wait: bool = False) -> None:
         """Cancel queued work. With `wait`, block until running work finishes."""
-        if self._pool is not None:
-            self._pool.shutdown(wait=wait, cancel_futures=True)
+        for pool in self._pools.values():
+            pool.shutdown(wait=wait, cancel_futures=True)

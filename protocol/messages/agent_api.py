@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
-from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.listings import DirectoryEntry
 
 
 class AwaitDrain(Message, frozen=True):
@@ -40,18 +41,6 @@ class InspectPath(Message, frozen=True):
     """Relative to the sandbox; empty: the sandbox itself."""
     offset_bytes: int = 0
     length_bytes: int = 0
-
-
-class DirectoryEntry(Value, frozen=True):
-    """One entry of a directory, as lstat(2) describes it."""
-
-    name: str
-    mode: int
-    links: int
-    size_bytes: int
-    modified_s: int
-    user: str
-    group: str
 
 
 class PathContents(Message, frozen=True):

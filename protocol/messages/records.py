@@ -49,7 +49,8 @@ class AgentIdentityRecord(Record, frozen=True):
 
 
 class AgentFrameworkRecord(Record, frozen=True):
-    """An agent's key `framework/<framework>`: a framework that has tasks or executors here."""
+    """An agent's key `framework/<framework>`: a framework that has tasks or executors here. Under
+    `owner/<framework>`, with only the principal: a framework that has left sandboxes here."""
 
     framework_id: FrameworkId
     info: FrameworkInfo

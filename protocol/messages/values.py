@@ -38,10 +38,10 @@ MAX_REFUSE_MS = 365 * 24 * 3600 * 1000
 
 
 class Uri(Value, frozen=True):
-    """A file to put into the sandbox before the task starts. It is either on the agent or sent with the task."""
+    """A file to put into the sandbox before the task starts. It is on the agent, on a web server, or in `data`."""
 
     path: str
-    """An absolute path or `file://` URL on the agent; with `data` the file's name."""
+    """An absolute path or `file://` URL on the agent, or an `http(s)://` URL; with `data` the file's name."""
     output_file: str = ""
     """Its name in the sandbox, a relative path; empty: the last part of `path`."""
     executable: bool = False
@@ -51,6 +51,14 @@ class Uri(Value, frozen=True):
     """The file's content; None: the file is on the agent."""
     sha256: str = ""
     """The expected digest of the content, in hexadecimal; a mismatch fails the task. Empty: not checked."""
+    cache: bool = False
+    """Keep a download in the agent's cache. The server is not asked again while the entry lasts."""
+    auto_extract: bool = False
+    """Store the file and, if its name in the sandbox is that of an archive, also unpack it there. (Mesos: extract)"""
+
+    @property
+    def is_download(self) -> bool:
+        return self.data is None and self.path.startswith(("http://", "https://"))
 
 
 class Volume(Value, frozen=True):

@@ -35,7 +35,6 @@ from mesos_actor.protocol.messages.values import (
     FrameworkInfo,
     Task,
     TaskReport,
-    Uri,
 )
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import shown
@@ -47,6 +46,7 @@ from mesos_actor.protocol.validation.limits import executor_task_error, limits_e
 from mesos_actor.protocol.validation.network import published_error
 from mesos_actor.protocol.validation.output_limit import output_error
 from mesos_actor.protocol.validation.rlimits import rlimits_error
+from mesos_actor.protocol.validation.uris import uri_error
 
 MAX_DEMAND_PARTS = 10_000
 """Kinds, ranges and items of resources in all demands of a framework together."""
@@ -59,7 +59,6 @@ REPORTED_STATES = frozenset(TaskState) - {TaskState.UNREACHABLE, TaskState.UNKNO
 
 _ENCODER = msgspec.msgpack.Encoder()
 _PLAIN_ID = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,254}", re.ASCII).fullmatch
-_SHA256 = re.compile(r"[0-9a-f]{64}", re.ASCII).fullmatch
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,63}\$?", re.ASCII).fullmatch
 
 
@@ -258,24 +257,6 @@ def carried_bytes(command: Command) -> int:
 def _bytes_of(texts: Mapping[str, str]) -> int:
     """The total UTF-8 size of names and values."""
     return sum(len(part.encode("utf-8", "surrogatepass")) for pair in texts.items() for part in pair)
-
-
-def uri_error(uri: Uri) -> str | None:
-    """Why this cannot be fetched into a sandbox."""
-    for field, text in (("path", uri.path), ("output_file", uri.output_file)):
-        if len(text) > MAX_PATH_CHARS:
-            return f"'{field}' {shown(text)} has {len(text)} characters; no path has more than {MAX_PATH_CHARS}"
-    if uri.sha256 and not _SHA256(uri.sha256):
-        return f"'sha256' must be 64 hexadecimal digits in lower case, not {shown(uri.sha256)}"
-    path = uri.path.removeprefix("file://") if uri.data is None else f"/{uri.path}"
-    if not path.startswith("/") or "\0" in path:
-        return f"'path' must be an absolute path or a file:// URL, not {uri.path!r}"
-    name = uri.output_file
-    if name and (name.startswith("/") or "\0" in name or any(part in ("", ".", "..") for part in name.split("/"))):
-        return f"'output_file' must be a relative path inside the sandbox, not {name!r}"
-    if not name and path.rpartition("/")[2] in ("", ".", ".."):
-        return f"'path' {uri.path!r} names no file; set 'output_file'"
-    return None
 
 
 def _duration_error(what: str, value_ms: int) -> str:

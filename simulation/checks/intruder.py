@@ -5,6 +5,8 @@ from __future__ import annotations
 from mesos_actor.protocol.ids import FrameworkId, Principal
 from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.listings import FileList, ListFiles
 from mesos_actor.protocol.messages.registry import AgentRecord, Committed, FrameworkRecord, WeightRecord
 from mesos_actor.protocol.messages.scheduler import (
     ExecutorLost,
@@ -15,6 +17,7 @@ from mesos_actor.protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
+from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.simulation.checks.base import ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
@@ -91,5 +94,30 @@ def _is_marked(message: Message) -> bool:
             return False
 
 
-INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother,)
+class SandboxesArePrivate(ClusterInvariant):
+    """Only a framework's owner and operators receive files and listings of its sandboxes."""
+
+    name = "sandboxes-are-private"
+    looks_at = (RunTasks, ReadFile, ListFiles, FileData, FileList)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._owners: dict[FrameworkId, Principal] = {}
+        #: (host, operation) of the requests that must be refused
+        self._forbidden: set[tuple[str, str]] = set()
+
+    def look(self, event: Event) -> None:
+        message, source = event.message, self.sim.world.nodes.get(event.sender.rpartition("/")[0], "")
+        if isinstance(message, RunTasks) and self.sim.is_master(source):
+            self._owners[message.framework_id] = message.framework.principal
+        elif isinstance(message, ReadFile | ListFiles) and source:
+            asker = Principal(self.sim.world.hosts[source].principal)
+            is_executor = asker == f"executor:{message.container_id}"
+            if not (is_executor or may_act_for(self._owners.get(message.framework_id, asker), asker)):
+                self._forbidden.add((source, message.operation_id))
+        elif isinstance(message, FileData | FileList) and (event.host, message.operation_id) in self._forbidden:
+            self.fail(f"{event.host} got {type(message).__name__} of another principal's sandbox")
+
+
+INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother, SandboxesArePrivate)
 """The authorization invariants that `cluster` checks."""

@@ -14,7 +14,6 @@ from mesos_actor.protocol.ids import Address, Principal, local
 from mesos_actor.protocol.messages.agent_api import (
     AbortResponse,
     AwaitDrain,
-    DirectoryEntry,
     HttpDrained,
     InspectPath,
     PathContents,
@@ -22,6 +21,7 @@ from mesos_actor.protocol.messages.agent_api import (
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
 from mesos_actor.protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.listings import DirectoryEntry
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.simulation.world.containers import Survivors
 

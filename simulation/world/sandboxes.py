@@ -5,6 +5,7 @@ from __future__ import annotations
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
+from mesos_actor.protocol.messages.listings import DirectoryEntry, FileList, ListFiles
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.simulation.world.containers import Survivors
@@ -24,6 +25,8 @@ class FakeSandbox:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, ReadFile) and principal == LOCAL:
             self._outlet.send(sender, self._read(message))
+        elif isinstance(message, ListFiles) and principal == LOCAL:
+            self._outlet.send(sender, self._list(message))
         elif isinstance(message, CollectGarbage) and principal == LOCAL:
             self._outlet.send(sender, self._collect(message))
         else:
@@ -48,6 +51,17 @@ class FakeSandbox:
             begin = max(begin, self._survivors.kept_from.get((message.framework_id, message.container_id), 0))
         piece = content[begin : begin + min(max(0, message.length_bytes), MAX_READ_BYTES)]
         return FileData(message.operation_id, begin, len(content), piece, boot_id=self._survivors.boot_id)
+
+    def _list(self, message: ListFiles) -> FileList:
+        """A simulated sandbox has no subdirectories, and fits in one page."""
+        files = self._survivors.files.get((message.framework_id, message.container_id), {})
+        if message.path and message.path not in files:
+            return FileList(
+                message.operation_id, error=f"path: cannot list {message.path!r}: No such file or directory"
+            )
+        names = [message.path] if message.path else sorted(files)
+        entries = tuple(DirectoryEntry(name, 0o100644, 1, len(files[name]), 0, "root", "root") for name in names)
+        return FileList(message.operation_id, entries, is_directory=not message.path)
 
     def _collect(self, message: CollectGarbage) -> GarbageCollected:
         free_permille = self._survivors.free_permille

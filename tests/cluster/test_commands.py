@@ -173,6 +173,18 @@ def test_offers_show_who_holds_what(shared: Cluster) -> None:
     assert shared.cli("offers", "--framework", "no-such").out == ""
 
 
+def test_endpoints_and_files_of_a_task(shared: Cluster, tmp_path: Path) -> None:
+    framework_id = shared.batch("site", shell=f"mkdir out; seq 3 > out/n; {gate(tmp_path / 'go')}", group="page")
+    shared.until_task("page.0", "RUNNING")
+    listed = shared.json("endpoints", "page.site")
+    (tmp_path / "go").touch()
+    shared.ok("wait", framework_id)
+    shared.ok("files", "cp", "page.0", "out", str(tmp_path))
+
+    assert [row["task_id"] for row in listed] == ["page.0"]
+    assert (tmp_path / "out/n").read_text() == "1\n2\n3\n"
+
+
 def test_top_shows_the_tasks_that_run(shared: Cluster, tmp_path: Path) -> None:
     framework_id = shared.batch("busy", shell=gate(tmp_path / "go"), group="busy")
     shared.until_task("busy.0", "RUNNING")

@@ -29,7 +29,7 @@ CALLERS = {
         "open_inside",
     },  # volumes, mount points, working directories, what is masked
     "output/files.py": {"open_inside"},  # what a task wrote, and what was moved out of that
-    "sandbox_browser.py": {"open_inside"},  # directories that HTTP clients list
+    "sandbox_listing.py": {"open_inside"},  # directories that clients list
     "sandbox.py": {"open_inside"},  # what clients read of sandboxes
 }
 """Everybody who resolves a path from outside, and by what."""
@@ -75,7 +75,8 @@ JOINS = {
     "docker/spec.create_parameters": "a port and its protocol, no path",
     "docker/container_thread._image": "an image's reference, no path",
     "docker/container_thread._copy_from_start": "stdout or stderr, without following a link",
-    "pipeline/fetch.may_read": "a number in /proc",
+    "pipeline/fetch._real_path": "a number in /proc",
+    "pipeline/downloads._reopened": "a number in /proc",
     "images/registry.__init__": "a URL",
     "images/registry._manifest": "a URL",
     "images/registry._config": "a URL",

@@ -1,0 +1,78 @@
+"""Distributes a service's missing copies over offers. Pure.
+
+A successor ignores the task that it replaces, so a service with one copy on every host can still be updated. Tasks of a
+version with other constraints are ignored too, so an update can always reach the new constraints.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from mesos_actor.actors.schedulers.constraints import Site, site_of
+from mesos_actor.actors.schedulers.placement import take_from
+from mesos_actor.actors.schedulers.scoring import Placement
+from mesos_actor.actors.schedulers.service_copies import Copy
+from mesos_actor.actors.schedulers.service_state import Missing, ServiceState
+from mesos_actor.actors.schedulers.service_version import Version
+from mesos_actor.actors.schedulers.sites import Sites, has_zone
+from mesos_actor.protocol.messages.values import Offer
+
+
+class ServicePlan:
+    """For each offer, the copies to launch there (`shares`), and the constraint that excludes more (`refusals`)."""
+
+    def __init__(self, state: ServiceState, sites: Sites, offers: Sequence[Offer], now_us: int) -> None:
+        self.shares: list[list[Missing]] = [[] for _ in offers]
+        self.refusals = [""] * len(offers)
+        self._offers = offers
+        self._sites = sites
+        self._free = [offer.resources for offer in offers]
+        #: (version number, slot) -> the sites of that slot's running and planned tasks
+        self._tasks: dict[tuple[int, int], list[Site]] = {}
+        for copy in state.copies.values():
+            if copy.task_id:
+                self._tasks[copy.version, copy.index] = [sites[copy.agent_id]]
+            if copy.successor is not None and copy.successor.task_id:
+                self._tasks.setdefault((state.version, copy.index), []).append(sites[copy.successor.agent_id])
+        for missing in state.missing(now_us):
+            self._plan(missing, self._placement(state, missing.version))
+
+    def _placement(self, state: ServiceState, version: Version) -> Placement:
+        """Count the tasks, under the keys `SLOT.0` and `SLOT.1`: a slot has at most a task and a successor."""
+        placement = Placement(version.constraints, state.spec.placement)
+        others = [one for one in (state.wanted, state.former) if one and one.constraints != version.constraints]
+        seen: dict[int, list[Site]] = {}
+        for (number, index), sites in self._tasks.items():
+            for site in sites if all(one.number != number for one in others) else ():
+                if site not in seen.setdefault(index, []) and all(one.name in site for one in placement.relations):
+                    placement.add(f"{index}.{len(seen[index])}", site)
+                    seen[index].append(site)
+        return placement
+
+    def _plan(self, missing: Missing, placement: Placement) -> None:
+        version, offers = missing.version, self._offers
+        take = partial(take_from, self._free, version.resources, version.spec.ports, version.spec.fixed_ports())
+        rounds = [[copy for copy in missing.copies if copy.successor is None]]
+        rounds += ([copy] for copy in missing.copies if copy.successor is not None)
+        chosen: dict[int, list[Copy]] = {}
+        for copies in filter(None, rounds):
+            key = f"{copies[0].index}.0"
+            own = placement.remove(key)
+            found = placement.choose(offers, len(copies), take)
+            for copy, at in zip(copies, found, strict=False):
+                site = site_of(offers[at])
+                chosen.setdefault(at, []).append(copy)
+                self._tasks.setdefault((version.number, copy.index), []).append(site)
+                placement.add(f"{copy.index}.1", site)
+                own = None if own is None or own["agent"] == site["agent"] else own
+            if own is not None:
+                placement.add(key, own)
+            if not found and not placement.relations:
+                break  # the offers are used up
+        for at, offer in enumerate(offers):
+            self.refusals[at] = self.refusals[at] or placement.refusal(offer) or ""
+            if at in chosen:
+                self.shares[at].append(missing._replace(copies=chosen[at]))
+                if placement.relations or has_zone(offer):
+                    self._sites.note(offer)

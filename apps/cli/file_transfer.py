@@ -1,0 +1,103 @@
+"""Prints files of a sandbox, and copies them to this host."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import TypeVar
+
+from mesos_actor.apps.cli.output import dropped_text, note, truncated_text
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.client import Client, blocking, find_task, new_id
+from mesos_actor.runtime.sandbox_client import SandboxClient
+
+T = TypeVar("T")
+
+
+def in_sandbox(
+    connection: tuple[str, str, bool, float],
+    task_id: str,
+    framework_id: str,
+    work: Callable[[SandboxClient], Awaitable[T]],
+) -> T:
+    """Return the result of `work` in a task's sandbox. `connection`: the first arguments of `blocking`."""
+
+    async def find(client: Client) -> T:
+        return await work(SandboxClient(client, await find_task(client, task_id, framework_id)))
+
+    return blocking(*connection, find)
+
+
+def _pieces(
+    sandbox: SandboxClient, path: str, offset_bytes: int, follow: bool, on_truncated: Callable[[], None]
+) -> AsyncIterator[bytes]:
+    return sandbox.pieces(
+        path, offset_bytes, follow, lambda size: note(dropped_text(sandbox.task_id, path, size)), on_truncated
+    )
+
+
+async def print_file(sandbox: SandboxClient, path: str, offset_bytes: int = 0, follow: bool = False) -> None:
+    """Write a file to standard output, and notices of gaps to standard error."""
+    async for piece in _pieces(
+        sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path))
+    ):
+        sys.stdout.buffer.write(piece)
+        sys.stdout.buffer.flush()
+
+
+async def copy_out(sandbox: SandboxClient, source: str, destination: str) -> None:
+    """Copy a file or a directory tree, as `cp -r` does. Links and special files within a tree are skipped with a
+    notice. Raises MesosActorError."""
+    target = Path(destination)
+    try:
+        if target.is_dir() or destination.endswith("/"):
+            target /= Path(source).name
+        pending = [(source, target)]
+        while pending:
+            pending += await _copy_level(sandbox, *pending.pop())
+    except OSError as error:
+        raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}") from None
+
+
+async def _copy_level(sandbox: SandboxClient, source: str, target: Path) -> list[tuple[str, Path]]:
+    """Copy a file, or the files of one directory. Returns the subdirectories, each with its target."""
+    entries, is_directory = await sandbox.entries(source)
+    if not is_directory:
+        await _copy_file(sandbox, source, target, entries[0].mode)
+        return []
+    target.mkdir(exist_ok=True)
+    below = []
+    for entry in entries:
+        if entry.name in ("", ".", "..") or "/" in entry.name or "\0" in entry.name:
+            raise MesosActorError(f"the agent lists {entry.name!r}, which is not a file name")
+        path, local = str(Path(source, entry.name)), target / entry.name
+        if local.is_symlink():  # the task chooses the names, and must not write through a link of ours
+            raise MesosActorError(f"{str(local)!r} is a link; remove it, or copy to another directory")
+        if stat.S_ISDIR(entry.mode):
+            below.append((path, local))
+        elif stat.S_ISREG(entry.mode):
+            await _copy_file(sandbox, path, local, entry.mode)
+        else:
+            note(f"mesos-actor: {path!r} is a link or a special file, and is not copied")
+    return below
+
+
+async def _copy_file(sandbox: SandboxClient, path: str, target: Path, mode: int) -> None:
+    """Replace `target` only once the copy is complete."""
+    if target.is_symlink() or (target.exists() and not target.is_file()):
+        raise MesosActorError(f"{str(target)!r} is not a regular file; name another, or use `files cat`")
+
+    def truncated() -> None:
+        raise MesosActorError(f"{path!r} was truncated during the copy; copy it again")
+
+    partial = target.with_name(f".{new_id()}.part")
+    try:
+        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode & 0o777), "wb") as file:
+            async for piece in _pieces(sandbox, path, 0, False, truncated):
+                file.write(piece)
+        partial.replace(target)
+    finally:
+        partial.unlink(missing_ok=True)

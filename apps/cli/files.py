@@ -1,0 +1,112 @@
+"""`mesos-actor files`: commands that read a task's sandbox, during or after the task's run."""
+
+from __future__ import annotations
+
+import stat
+from typing import Annotated
+
+import typer
+
+from mesos_actor.apps.cli.exec_command import OfFramework, TaskName
+from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from mesos_actor.apps.cli.output import Column, age, print_rows
+
+COLUMNS = (
+    Column("MODE", lambda row: stat.filemode(row["mode"])),
+    Column("USER", "user"),
+    Column("BYTES", "size_bytes", right=True),
+    Column("AGE", lambda row: age(row["modified_s"] * 1_000_000), right=True),
+    Column("NAME", "name"),
+)
+
+
+def _checked(path: str) -> str:
+    from mesos_actor.runtime.sandbox_client import check_path
+
+    check_path(path, "PATH")
+    return path
+
+
+InSandbox = Annotated[str, typer.Argument(help="A path relative to the sandbox.", callback=_checked)]
+
+
+def register(app: typer.Typer) -> None:
+    """Add this module's commands."""
+    files = typer.Typer(help="Read a task's sandbox: ls, cat, tail, cp.", no_args_is_help=True)
+    for command in (ls, cat, tail, cp):
+        files.command()(command)
+    app.add_typer(files, name="files")
+
+
+def ls(
+    task: TaskName,
+    path: InSandbox = ".",
+    framework: OfFramework = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """List a directory of a task's sandbox."""
+    from msgspec.structs import asdict
+
+    from mesos_actor.apps.cli.file_transfer import in_sandbox
+
+    entries, _ = in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: box.entries(path))
+    print_rows([asdict(entry) for entry in entries], COLUMNS, as_json, f"{path} is empty")
+
+
+def cat(
+    task: TaskName,
+    path: InSandbox,
+    framework: OfFramework = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """Print a file of a task's sandbox."""
+    from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
+
+    in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: print_file(box, path))
+
+
+def tail(
+    task: TaskName,
+    path: InSandbox = "stdout",
+    lines: Annotated[int, typer.Option("--lines", "-n", metavar="N", parser=whole(0), help="How many lines.")] = 10,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Continue until the task has ended.")] = False,
+    framework: OfFramework = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """Print the last lines of a file of a task's sandbox."""
+    from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
+    from mesos_actor.runtime.sandbox_client import SandboxClient
+
+    async def work(sandbox: SandboxClient) -> None:
+        await print_file(sandbox, path, await sandbox.start_of_last(path, lines), follow)
+
+    in_sandbox((masters, key_dir, insecure, timeout), task, framework, work)
+
+
+def cp(
+    task: TaskName,
+    path: InSandbox,
+    target: Annotated[str, typer.Argument(help="A file or directory of this host.")],
+    framework: OfFramework = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """Copy a file or a directory from a task's sandbox to this host.
+
+    Existing files are replaced. To send files to a task, use --uri of run and submit.
+    """
+    from mesos_actor.apps.cli.file_transfer import copy_out, in_sandbox
+
+    in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: copy_out(box, path, target))

@@ -1,0 +1,87 @@
+"""The helper process that downloads one URL into the file that is its descriptor 0.
+
+A process, unlike a thread, can be ended while a server or a name lookup hangs, and keeps TLS out of the agent's memory.
+"""
+
+from __future__ import annotations
+
+import http.client
+import os
+import ssl
+import time
+import urllib.error
+import urllib.request
+from typing import IO
+
+from mesos_actor.isolation.pipeline.helper_process import Failed, answer, order_of
+
+MAX_MEMORY_BYTES = 256 << 20
+RETRY_PAUSES_S = (0.2, 2.0)
+"""The pause before each repeat after a temporary failure."""
+TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
+_CHUNK_BYTES = 1 << 20
+
+
+class _Temporary(Failed):
+    """A repeat may succeed."""
+
+
+class _SchemeGuard(urllib.request.BaseHandler):
+    """Refuses a redirect to another protocol, and from https to http."""
+
+    def __init__(self) -> None:
+        self._allowed = {"http", "https"}
+
+    def default_open(self, request: urllib.request.Request) -> None:
+        scheme = request.full_url.partition(":")[0].lower()
+        if scheme not in self._allowed:
+            raise Failed(f"the server redirects to a less secure protocol, {scheme}; name the final URL")
+        self._allowed = {scheme, "https"}
+
+
+def download(url: str, file: IO[bytes], max_bytes: int, stall_s: float) -> None:
+    """Replace the content of `file` with that of `url`. Raises Failed, or OSError for the disk."""
+    for pause_s in RETRY_PAUSES_S:
+        try:
+            return _attempt(url, file, max_bytes, stall_s)
+        except _Temporary:
+            time.sleep(pause_s)
+    return _attempt(url, file, max_bytes, stall_s)
+
+
+def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float) -> None:
+    file.seek(0)
+    file.truncate()
+    request = urllib.request.Request(url, headers={"User-Agent": "mesos-actor"})
+    try:
+        with urllib.request.build_opener(_SchemeGuard).open(request, timeout=stall_s) as response:
+            while chunk := response.read1(_CHUNK_BYTES):
+                if file.tell() + len(chunk) + (response.length or 0) > max_bytes:
+                    raise Failed(f"it has more than the {max_bytes} bytes left for the task's files; request more disk")
+                file.write(chunk)
+            if response.length:
+                raise _Temporary(f"the connection ended {response.length} bytes before the end of the file")
+    except urllib.error.HTTPError as error:
+        error.close()
+        kind = _Temporary if error.code in TEMPORARY_STATUSES else Failed
+        raise kind(f"the server answered {error.code} {http.client.responses.get(error.code, '')}") from None
+    except (urllib.error.URLError, http.client.HTTPException, ConnectionError, TimeoutError, ssl.SSLError) as error:
+        cause = error.reason if isinstance(error, urllib.error.URLError) else error
+        if isinstance(cause, TimeoutError):
+            raise Failed(f"the server sent nothing for {stall_s:g} s (fetcher_stall_timeout)") from None
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            text = f"the server's certificate is not trusted: {cause.verify_message}; see SSL_CERT_FILE of the agent"
+            raise Failed(text) from None
+        raise _Temporary(f"the download failed: {getattr(cause, 'strerror', '') or type(cause).__name__}") from None
+
+
+def main() -> None:
+    """Entry point of the helper process."""
+    order = order_of()
+    os.environ.update(order["environment"])
+
+    def work(target: IO[bytes]) -> None:
+        with open(target.fileno(), "wb", closefd=False) as file:
+            download(order["url"], file, order["max_bytes"], order["stall_s"])
+
+    answer(work, MAX_MEMORY_BYTES, None)

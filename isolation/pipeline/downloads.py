@@ -1,0 +1,113 @@
+"""Downloads files for the fetcher, and caches them. (Mesos: the fetcher cache)
+
+A download goes to a file without a name, and the cache keeps that file open. So no task can find or change an entry,
+and nothing is left after the agent's exit. Mesos too starts with an empty cache.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import shutil
+import threading
+from collections.abc import Iterator
+from io import BufferedRandom, BufferedReader
+from pathlib import Path
+
+from mesos_actor.isolation.pipeline.fetch_target import FetchError
+from mesos_actor.isolation.pipeline.helper_process import Failed, run_apart
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.messages.values import Uri
+
+MAX_ENTRIES = 128
+"""Limit on cached files; each holds a descriptor."""
+DISK_SHARE = 20
+"""The cache takes at most one part in this many of its file system."""
+VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "ssl_cert_file", "ssl_cert_dir")
+"""The agent's environment variables that apply to downloads, in either case."""
+_POLL_S = 0.1
+_PROGRAM = "from mesos_actor.isolation.pipeline.download_process import main; main()"
+
+Opened = BufferedReader | BufferedRandom
+Key = tuple[str, str]
+
+
+def verify(source: Opened, sha256: str) -> None:
+    """Raise FetchError if `sha256` is given and is not the file's digest. Rewinds the file."""
+    if sha256 and (digest := hashlib.file_digest(source, "sha256").hexdigest()) != sha256:
+        raise FetchError(f"its content is another one: its sha256 is {digest}, not {sha256}")
+    source.seek(0)
+
+
+class Downloads:
+    """The downloads of one agent. Thread-safe. Without `settings`, nothing is cached."""
+
+    def __init__(self, settings: ContainerSettings | None = None) -> None:
+        self._settings = settings or ContainerSettings(fetcher_cache_bytes=0)
+        self._changed = threading.Condition()
+        #: (URL, checksum) -> (descriptor, size in bytes), least recently used first
+        self._entries: dict[Key, tuple[int, int]] = {}
+        self._claimed: set[Key] = set()
+
+    def open(self, uri: Uri, directory: Path, max_bytes: int, cancelled: threading.Event) -> Opened:
+        """Return the verified content of `uri`, from the cache or downloaded to the file system of `directory`. Blocks.
+        Concurrent requests for a cacheable file share one download. Raises FetchError, OSError."""
+        if not uri.cache:
+            return self._download(uri, directory, max_bytes, cancelled)
+        key = (uri.path, uri.sha256)
+        with self._claim(key, cancelled):
+            with self._changed:
+                if key in self._entries:
+                    self._entries[key] = self._entries.pop(key)
+                    return _reopened(self._entries[key][0])
+            limit_bytes = min(self._settings.fetcher_cache_bytes, shutil.disk_usage(directory).total // DISK_SHARE)
+            file = self._download(uri, directory, max_bytes, cancelled)
+            if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
+                with self._changed:
+                    self._entries[key] = os.dup(file.fileno()), size_bytes
+                    self.shrink(limit_bytes)
+            return file
+
+    def shrink(self, limit_bytes: int) -> None:
+        """Evict the least recently used files above the limit. A file that is being copied stays readable."""
+        with self._changed:
+            while len(self._entries) > MAX_ENTRIES or sum(size for _, size in self._entries.values()) > limit_bytes:
+                os.close(self._entries.pop(next(iter(self._entries)))[0])
+
+    @contextlib.contextmanager
+    def _claim(self, key: Key, cancelled: threading.Event) -> Iterator[None]:
+        with self._changed:
+            while not self._changed.wait_for(lambda: key not in self._claimed, _POLL_S):
+                if cancelled.is_set():
+                    raise FetchError("cancelled")
+            self._claimed.add(key)
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._claimed.remove(key)
+                self._changed.notify_all()
+
+    def _download(self, uri: Uri, directory: Path, max_bytes: int, cancelled: threading.Event) -> Opened:
+        import tempfile  # most agents never download
+
+        order = {
+            "url": uri.path,
+            "max_bytes": max_bytes,
+            "stall_s": self._settings.fetcher_stall_timeout_ms / 1_000,
+            "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
+        }
+        with tempfile.TemporaryFile(dir=directory) as file:
+            try:
+                run_apart(_PROGRAM, order, file, "/", cancelled, is_file=True)
+            except Failed as error:
+                raise FetchError(str(error), error.full) from None
+            with _reopened(file.fileno()) as content:
+                verify(content, uri.sha256)
+            return _reopened(file.fileno())
+
+
+def _reopened(descriptor: int) -> Opened:
+    """Open the file again: read-only, and with a position of its own."""
+    return open(f"/proc/self/fd/{descriptor}", "rb")

@@ -1,0 +1,120 @@
+"""Reads and lists the files of a task's sandbox, directly from the task's agent."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from typing import TypeVar
+
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.listings import DirectoryEntry, FileList, ListFiles
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.client import Client, Row, find_task, new_id
+
+CHUNK_BYTES = 256 * 1024
+FOLLOW_LEAST_S, FOLLOW_MOST_S = 0.05, 1.0
+"""Bounds of the polling interval for a file that is not growing."""
+
+Answer = TypeVar("Answer", FileData, FileList)
+
+
+def check_path(path: str, option: str) -> None:
+    """Raise InvalidInput, naming `option`, for a path that cannot be in a sandbox."""
+    if path.startswith("/") or ".." in path.split("/"):
+        raise InvalidInput(f"{option} {path}: give a path relative to the sandbox, without '..'")
+
+
+class SandboxClient:
+    """The sandbox of `task`, a row of `find_task`. Raises NotFound if the sandbox or a path does not exist, Unavailable
+    if the agent does not answer, and MesosActorError if the agent refuses."""
+
+    def __init__(self, client: Client, task: Row) -> None:
+        self.task_id: str = task["task_id"]
+        if not task["agent_address"] or not task["container_id"]:
+            raise NotFound(f"task {self.task_id!r} has no sandbox to read from; it is {task['state']}")
+        self._client = client
+        self._task = task
+
+    async def _refresh(self) -> None:
+        self._task = await find_task(self._client, self.task_id, self._task["framework_id"])
+
+    async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
+        agent, timeout_s = self._task["agent_address"], self._client.timeout_s
+        while (answer := await self._client.ask(agent, request, request.operation_id, timeout_s)) is None:
+            await self._refresh()
+            if self._task["agent_address"] == agent:
+                raise Unavailable(f"the agent at {agent} did not answer within {timeout_s:g} s")
+            agent = self._task["agent_address"]  # the agent restarted at another address
+        if not isinstance(answer, kind):
+            raise MesosActorError(f"the agent refused: {answer.text if isinstance(answer, Refused) else answer}")
+        if answer.error:
+            raise NotFound(f"{request.path or '.'} of {self.task_id}: {answer.error}")
+        return answer
+
+    async def read(self, path: str, offset_bytes: int, length_bytes: int = CHUNK_BYTES) -> FileData:
+        """Return part of a file; a negative offset counts from the end."""
+        where = self._task["container_id"], self._task["framework_id"]
+        return await self._ask(ReadFile(*where, path, offset_bytes, length_bytes, new_id()), FileData)
+
+    async def entries(self, path: str) -> tuple[list[DirectoryEntry], bool]:
+        """Return (the entries of a directory, True), or ([the entry of a file], False)."""
+        found: list[DirectoryEntry] = []
+        after = ""
+        while True:
+            request = ListFiles(new_id(), self._task["framework_id"], self._task["container_id"], path, after)
+            page = await self._ask(request, FileList)
+            found += page.entries
+            if not (after := page.next):
+                return found, page.is_directory
+
+    async def start_of_last(self, path: str, lines: int) -> int:
+        """Return the offset in bytes at which the file's last `lines` lines begin."""
+        size_bytes = (await self.read(path, 0, 0)).size_bytes
+        if not lines:
+            return size_bytes
+        end = size_bytes - 1  # a final newline begins no line
+        while end > 0:
+            start = max(0, end - CHUNK_BYTES)
+            piece = await self.read(path, start, end - start)
+            head, *last = piece.data[: max(0, end - piece.offset_bytes)].rsplit(b"\n", lines)
+            lines -= len(last)
+            if not lines:
+                return piece.offset_bytes + len(head) + 1
+            if piece.offset_bytes > start:
+                return piece.offset_bytes  # rotation has dropped the earlier output
+            end = start
+        return 0
+
+    async def pieces(
+        self,
+        path: str,
+        offset_bytes: int,
+        follow: bool,
+        on_dropped: Callable[[int], None],
+        on_truncated: Callable[[], None],
+    ) -> AsyncIterator[bytes]:
+        """Yield a file's content from an offset on; with `follow`, until the task has ended. `on_dropped` gets the
+        number of bytes in a gap that rotation has left. `on_truncated` is called before a file that has shrunk is read
+        again from its start."""
+        waits_s, ended = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S), not follow
+        while True:
+            piece = await self.read(path, offset_bytes)
+            if piece.data:
+                if 0 <= offset_bytes < piece.offset_bytes:
+                    on_dropped(piece.offset_bytes - offset_bytes)
+                offset_bytes = piece.offset_bytes + len(piece.data)
+                waits_s.reset()
+                yield piece.data
+            elif piece.offset_bytes > piece.size_bytes:
+                on_truncated()
+                offset_bytes = 0
+            elif ended:
+                return
+            else:
+                offset_bytes = max(offset_bytes, piece.offset_bytes)
+                await self._refresh()
+                ended = self._task["state"] in TERMINAL
+                await asyncio.sleep(0 if ended else waits_s.next())

@@ -1,0 +1,69 @@
+"""`files ls`, `tail` and `cp` over a real directory, without an agent in between."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from mesos_actor.apps.cli.file_transfer import copy_out
+from mesos_actor.isolation import sandbox_listing
+from mesos_actor.isolation.sandbox import read_piece
+from mesos_actor.protocol.errors import MesosActorError, NotFound
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.listings import FileList, ListFiles
+from mesos_actor.runtime import sandbox_client
+from mesos_actor.runtime.sandbox_client import SandboxClient
+
+
+@pytest.fixture
+def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
+    monkeypatch.setattr(sandbox_listing, "MAX_FEW", 2)
+    monkeypatch.setattr(sandbox_client, "CHUNK_BYTES", 3)
+    top = tmp_path / "sandbox"
+    (top / "out/deep").mkdir(parents=True)
+    for name in ("a", "b", "deep/c"):
+        (top / "out" / name).write_text(name)
+    (top / "out/a").chmod(0o4700)
+    (top / "out/up").symlink_to(tmp_path)
+
+    async def ask(_to: str, request: ReadFile | ListFiles, *_: object) -> FileData | FileList:
+        if isinstance(request, ListFiles):
+            return sandbox_listing.list_files(str(top), request)
+        return FileData(
+            request.operation_id, *read_piece(str(top), request.path, request.offset_bytes, request.length_bytes)
+        )
+
+    client: Any = SimpleNamespace(ask=ask, timeout_s=1)
+    return SandboxClient(client, dict.fromkeys(("task_id", "framework_id", "container_id", "agent_address"), "x"))
+
+
+def test_a_tree_is_copied_without_links_and_setuid_bits(sandbox: SandboxClient, tmp_path: Path) -> None:
+    asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+    out = tmp_path / "out"
+    assert sorted(str(path.relative_to(out)) for path in out.rglob("*")) == ["a", "b", "deep", "deep/c"]
+    assert ((out / "deep/c").read_text(), (out / "a").stat().st_mode & 0o7777) == ("deep/c", 0o700)
+
+
+def test_a_copy_does_not_follow_a_local_link(sandbox: SandboxClient, tmp_path: Path) -> None:
+    (tmp_path / "out").mkdir()
+    (tmp_path / "out/deep").symlink_to(tmp_path)
+    with pytest.raises(MesosActorError, match="is a link"):
+        asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+
+
+@pytest.mark.parametrize("path", ["out/up", "..", "/", "missing", "out\0", "out/a/b"])
+def test_only_paths_in_the_sandbox_are_listed(sandbox: SandboxClient, path: str) -> None:
+    with pytest.raises(NotFound, match="cannot list"):
+        asyncio.run(sandbox.entries(path))
+
+
+@pytest.mark.parametrize("text", ["", "\n", "one\n\nthree\n", "one\ntwo\nunfinished"])
+def test_the_last_lines(sandbox: SandboxClient, tmp_path: Path, text: str) -> None:
+    (tmp_path / "sandbox/log").write_text(text)
+    for count in range(5):
+        wanted = text.splitlines(keepends=True)[-count:] if count else []
+        assert text[asyncio.run(sandbox.start_of_last("log", count)) :] == "".join(wanted)

@@ -1,0 +1,16 @@
+"""The rows of `top`."""
+
+from __future__ import annotations
+
+from mesos_actor.apps.cli.top_view import Sample, ranked
+from mesos_actor.runtime.client import Row
+
+
+def row(name: str, at_s: int, cpu_time_ms: int) -> Row:
+    return {"container_id": name, "task_id": name, "timestamp_us": at_s * 1_000_000, "cpu_time_ms": cpu_time_ms}
+
+
+def test_a_repeated_measurement_keeps_its_cpu_share_and_a_new_task_has_none() -> None:
+    rows = ranked([row("[red]a", 3, 1_000)], [row("[red]a", 1, 0)])
+    rows = ranked([row("b", 3, 5_000), row("[red]a", 3, 1_000)], rows)
+    assert [line.split()[:2] for line in Sample(rows).lines()[3:]] == [["[red]a", "50.0"], ["b", "-"]]

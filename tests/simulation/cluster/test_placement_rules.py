@@ -1,0 +1,91 @@
+"""Constraints and scores of the built-in schedulers, on three agents in zone a and one in zone b."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.schedulers.batch import Batch
+from mesos_actor.actors.schedulers.service import Service
+from mesos_actor.actors.schedulers.sites import Sites
+from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.world.world import InvariantViolation
+from mesos_actor.testing import SimCluster, cluster
+from tests.simulation.cluster.test_builtins import SERVICE, instruct
+
+
+def zoned() -> SimCluster:
+    sim = cluster(agents=0)
+    for zone in "aaab":
+        sim.add_agent("cpus:8;mem:1024", {"zone": zone})
+    sim.run(2)
+    return sim
+
+
+def serving(**fields: Any) -> tuple[SimCluster, SimFramework]:
+    sim = zoned()
+    mine = sim.add_framework(lambda: Service(service_spec(SERVICE | fields)))
+    sim.run(3)
+    return sim, mine
+
+
+def counts(sim: SimCluster) -> list[int]:
+    *in_a, in_b = (len(agent.running()) for agent in sim.agents)
+    return [*sorted(in_a), in_b]
+
+
+@pytest.mark.parametrize(
+    ("fields", "wanted"),
+    [
+        ({}, [1, 1, 1, 3]),
+        ({"placement": "pack", "constraints": ["zone==a"]}, [0, 0, 6, 0]),
+        ({"instances": 4, "constraints": ["hostname:UNIQUE"], "update": {"parallel": 3}}, [1, 1, 1, 1]),
+        ({"placement": "pack", "constraints": ["zone:GROUP_BY:2"], "update": {"parallel": 2}}, [0, 0, 3, 3]),
+    ],
+)
+def test_a_rolling_update_keeps_the_distribution(fields: dict[str, Any], wanted: list[int]) -> None:
+    sim, mine = serving(**fields)
+    assert counts(sim) == wanted
+    instruct(sim, mine.framework_id, do="restart")
+    sim.run(20)
+    assert counts(sim) == wanted
+    assert all(task_id.endswith(".2") for task_id, _ in mine.framework.state.launched())
+
+
+def test_an_update_reaches_new_constraints() -> None:
+    sim, mine = serving(instances=2, constraints=["zone:CLUSTER", "zone==a"])
+    spec = SERVICE | {"instances": 2, "constraints": ["zone:CLUSTER", "zone==b"]}
+    instruct(sim, mine.framework_id, do="apply", spec=spec)
+    sim.until(lambda: counts(sim) == [0, 0, 0, 2], 20)
+
+
+def test_a_limit_outlives_the_scheduler_and_is_explained() -> None:
+    sim, mine = serving(constraints=["zone:MAX_PER:2"])
+    mine.crash()
+    mine.start()
+    sim.run(8)
+    assert counts(sim) == [0, 1, 1, 2]
+    declines = sim.leader.cluster.frameworks[mine.framework_id].declines
+    assert declines[sim.agents[3].agent_id] == "zone:MAX_PER:2: b already has 2 of the tasks"
+
+
+def test_the_invariant_finds_a_scheduler_that_forgets_its_sites(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Sites, "save", lambda *_: None)
+    with pytest.raises(InvariantViolation, match="copies-keep-their-distance"):
+        test_a_limit_outlives_the_scheduler_and_is_explained()
+
+
+def test_a_batch_runs_one_instance_per_zone_at_a_time() -> None:
+    sim = zoned()
+    task = {"name": "t", "command": ["sleep", "4"], "instances": 6, "constraints": ["zone:UNIQUE"]}
+    mine = sim.add_framework(lambda: Batch(batch_spec({"name": "b", "task": [task]})))
+    sim.run(1)
+    mine.crash()
+    mine.start()
+    for _ in range(3):
+        sim.run(1)
+        assert counts(sim) == [0, 0, 1, 1]
+        sim.run(3)
+    assert mine.framework.state.outcome == "finished"

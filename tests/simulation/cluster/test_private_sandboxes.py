@@ -1,0 +1,55 @@
+"""Who may read a sandbox, while its task runs and after its framework has ended."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.agent_parts import client_requests
+from mesos_actor.actors.schedulers.batch import Batch
+from mesos_actor.actors.schedulers.specs import batch_spec
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ReadFile
+from mesos_actor.protocol.messages.listings import ListFiles
+from mesos_actor.simulation.world.world import InvariantViolation
+from mesos_actor.testing import cluster
+
+
+def answers(principal: str, after_the_end: bool) -> list[str]:
+    sim, kinds = cluster(agents=1), []
+    spec = batch_spec({"name": "b", "task": [{"name": "t", "command": ["sleep", "5"]}]})
+    mine = sim.add_framework(lambda: Batch(spec), principal="alice")
+    sim.run(2)
+    (agent,), (container,) = sim.leader.cluster.agents.values(), sim.agents[0].actor.workload.containers
+    framework = mine.framework_id
+    if after_the_end:
+        sim.until(lambda: mine.ended)
+        sim.run(1)
+        sim.agents[0].crash()
+        sim.agents[0].start()
+        sim.run(1)
+
+    class Reader(Actor):
+        def on_start(self, ctx: Context) -> None:
+            ctx.send(agent.address, ReadFile(container, framework, "stdout", 0, 1, OperationId("read")))
+            ctx.send(agent.address, ListFiles(OperationId("list"), framework, container))
+
+        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+            kinds.append(type(message).__name__)
+
+    sim.world.add_host("reader", principal=principal).spawn("reader", Reader).start()
+    sim.run(1)
+    return kinds
+
+
+@pytest.mark.parametrize("after_the_end", [False, True])
+def test_only_the_owner_and_operators_read(after_the_end: bool) -> None:
+    assert answers("alice", after_the_end) == answers("cluster", after_the_end) == ["FileData", "FileList"]
+    assert answers("bob", after_the_end) == ["Refused", "Refused"]
+
+
+def test_the_invariant_finds_an_agent_that_lets_all_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_requests, "may_read", lambda *_: True)
+    with pytest.raises(InvariantViolation, match="sandboxes-are-private"):
+        answers("bob", False)

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor import InvalidInput, Offer, Placement, Resources, site_of
+from mesos_actor import Offer, Placement, Resources, site_of
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.bundle import Attributes
 
 

@@ -351,7 +351,7 @@ class HttpFramework(Actor):
             # Without the master's domain, a scheduler could not tell which region is local.
             domain = domain_field(offer.attributes) if "domain" in master else {}
             if domain and not self.has.region_aware and is_remote(offer.attributes, master):
-                self.tell(ctx, Decline(self.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), why=REMOTE))
+                self.tell(ctx, Decline(self.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), REMOTE))
             else:
                 self.offers[offer.offer_id] = offer
                 offers.append(offer_json(offer, self.framework_id, self.has) | domain)

@@ -49,7 +49,8 @@ def test_tasks_and_files_are_shown_after_a_restart_and_without_secrets() -> None
     scene.agent.start()
     scene.sim.run(0.5)
 
-    assert scene.get(f"/files/download?path={sandbox(scene, 'done')}/stdout").body == b"hello\n"
+    url = f"/files/download?path={sandbox(scene, 'done')}/stdout"
+    assert (scene.get(url, "alice").body, scene.get(url, "bob").status) == (b"hello\n", 403)
     assert [one["status"]["executor_pid"] > 0 for one in json.loads(scene.get("/containers").body)] == [True, True]
     assert b"secret" not in scene.call("GET_STATE").body + scene.get("/state").body
 
@@ -69,10 +70,10 @@ def test_stalled_downloads_of_one_principal_leave_room_for_others(monkeypatch: p
     scene = busy()
     query = f"path={sandbox(scene, 'done')}/stdout"
     for _ in range(files.MAX_READS):
-        scene.http.request(HttpRequest(0, "GET", "/files/download", query, principal=Principal("bob"))).reads = False
+        scene.http.request(HttpRequest(0, "GET", "/files/download", query, principal=Principal("alice"))).reads = False
     scene.sim.run(0.5)
 
-    assert [scene.get(f"/files/download?{query}", who).status for who in ("bob", "alice")] == [503, 200]
+    assert [scene.get(f"/files/download?{query}", who).status for who in ("alice", "cluster")] == [503, 200]
 
 
 def test_metrics_count_tasks_and_resources() -> None:

@@ -119,9 +119,9 @@ def test_a_whole_batch_is_read() -> None:
         (_batch(uris=["/\udcff"]), r"\.uris: .* is not valid Unicode"),
         (
             _batch(uris=["rel/path"]),
-            r"\.uris: 'path' must be an absolute path .* not 'rel/path'; give files that are on",
+            r"\.uris: 'path' must be an absolute path .* not 'rel/path'$",
         ),
-        (_batch(uris=["http://x/y"]), r"\.uris: .*'http://x/y'"),
+        (_batch(uris=["ftp://x/y"]), r"\.uris: .*'ftp://x/y'"),
         (_batch(limits={"cpu": 1}), r"\.limits: 'cpu' cannot be limited; name one of cpus, mem"),
         (_batch(limits={"cpus": 0.5}), r"\.limits: 'cpus' limit of 500 thousandths is below its request of 1000"),
         (_batch(limits={"mem": "1 foot"}), r"\.limits: mem: '1 foot' is not a number"),

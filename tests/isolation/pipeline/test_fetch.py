@@ -83,7 +83,7 @@ def test_name_and_mode_can_be_chosen(sandbox: Path, source: Path) -> None:
     [
         (Uri("relative"), "expected an absolute path"),
         (Uri(""), "expected an absolute path"),
-        (Uri("http://x/y"), "only absolute paths and file:// URLs"),
+        (Uri("ftp://x/y"), "only absolute paths and file://, http:// and https:// URLs"),
         (Uri("file://elsewhere/y"), "'localhost'"),
         (Uri("/no/such/file"), "No such file or directory on the agent's host"),
         (Uri("/dev/null"), "not a regular file"),

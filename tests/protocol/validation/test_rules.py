@@ -120,8 +120,9 @@ def executor(**fields: Any) -> ExecutorInfo:
             "Task's command has an invalid 'user' 'x y': give the name of a Unix user",
         ),
         (
-            make(command=Command(("a",), uris=(Uri("http://x/y"),))),
-            "Task's command has an invalid URI: 'path' must be an absolute path or a file:// URL, not 'http://x/y'",
+            make(command=Command(("a",), uris=(Uri("ftp://x/y"),))),
+            "Task's command has an invalid URI: 'path' must be an absolute path or a file://, http:// or https:// URL, "
+            "not 'ftp://x/y'",
         ),
         (
             make(command=Command(("a",), uris=(Uri("/x", "../y"),))),

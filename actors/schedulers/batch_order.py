@@ -123,13 +123,17 @@ class Group:
         if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
             return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
         counts = [0] * len(offers)
+        order = list(range(len(offers)))
+        if self.spec.placement == SPREAD:
+            order.sort(key=lambda at: (room[at], at), reverse=True)  # of equal scores, the one with most room wins
 
-        def take(at: int) -> bool:
+        def take(rank: int) -> bool:
+            at = order[rank]
             fits = counts[at] < room[at]
             counts[at] += fits
             return fits
 
-        self.placement.choose(offers, waiting, take)
+        self.placement.choose([offers[at] for at in order], waiting, take)
         return counts
 
     def demand(self, role: Role) -> Demand:

@@ -43,7 +43,7 @@ def print_rows(rows: Sequence[Row], columns: Sequence[Column], as_json: bool, em
 
 def table_lines(rows: Sequence[Row], columns: Sequence[Column]) -> Iterator[str]:
     """Yield the heading and the rows of a table, aligned."""
-    cells = [[c.heading for c in columns], *([_cell(c.text(row)) for c in columns] for row in rows)]
+    cells = [[c.heading for c in columns], *([printable(c.text(row)) for c in columns] for row in rows)]
     widths = [max(len(line[i]) for line in cells) for i in range(len(columns))]
     for line in cells:
         padded = (
@@ -53,7 +53,8 @@ def table_lines(rows: Sequence[Row], columns: Sequence[Column]) -> Iterator[str]
         yield "  ".join(padded).rstrip()
 
 
-def _cell(value: Any) -> str:
+def printable(value: Any) -> str:
+    """Return the value as text without control characters; `-` if it is empty."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, list | tuple):
@@ -69,7 +70,7 @@ def print_object(data: Row, as_json: bool) -> None:
         return
     width = max((len(name) for name in data), default=0)
     for name, value in data.items():
-        print(f"{name.replace('_', ' ').ljust(width)}  {_cell(value)}")
+        print(f"{name.replace('_', ' ').ljust(width)}  {printable(value)}")
 
 
 def age(us: int) -> str:

@@ -70,7 +70,7 @@ def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float) -> None:
         if isinstance(cause, TimeoutError):
             raise Failed(f"the server sent nothing for {stall_s:g} s (fetcher_stall_timeout)") from None
         if isinstance(cause, ssl.SSLCertVerificationError):
-            text = f"the server's certificate is not trusted: {cause.verify_message}; see SSL_CERT_FILE of the agent"
+            text = f"the server's certificate is not trusted ({cause.verify_message}); see SSL_CERT_FILE of the agent"
             raise Failed(text) from None
         raise _Temporary(f"the download failed: {getattr(cause, 'strerror', '') or type(cause).__name__}") from None
 

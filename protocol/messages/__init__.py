@@ -16,9 +16,11 @@ from mesos_actor.protocol.messages import (
     clients,
     containers,
     discovery,
+    events,
     exec_sessions,
     executors,
     gateway,
+    hosts,
     http,
     listings,
     raft,
@@ -50,6 +52,8 @@ _MODULES: tuple[ModuleType, ...] = (
     agent_api,
     checks,
     exec_sessions,
+    hosts,
+    events,
 )
 
 

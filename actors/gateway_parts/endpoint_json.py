@@ -298,7 +298,7 @@ def task_json(row: TaskRow) -> Json:
         statuses.append(status)
     if statuses and row.healthy is not None:
         statuses[-1]["healthy"] = row.healthy
-    found = {
+    found: Json = {
         "id": row.task_id,
         "name": row.name or row.task_id,
         "framework_id": row.framework_id,

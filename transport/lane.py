@@ -8,14 +8,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import os
 import socket
 from collections.abc import Callable, Sequence
 
 import zmq
 from zmq.utils import z85
 
+from mesos_actor.transport.descriptors import reserved
 from mesos_actor.transport.zap import ZAP_ADDRESS
-from mesos_actor.transport.zmq_sockets import Context, Socket, is_readable
+from mesos_actor.transport.zmq_sockets import Context, Monitor, Socket, is_readable
 
 MAX_QUEUED_FRAMES = 64
 """Limit on the frames queued in each direction of a link. Further frames are not sent."""
@@ -23,14 +25,17 @@ FRAMES_A_TURN = 16
 """Frames received from one socket before the loop does other work."""
 HANDSHAKE_LIMIT_MS = 5_000
 HEARTBEAT_MS = 30_000
-"""Interval and timeout of the heartbeat that closes abandoned connections."""
+"""Interval and timeout of the heartbeat that closes a client's dead connections."""
+MAX_CONNECTIONS = 32
+"""Limit on a worker's connections besides the one that its client uses. Above it, the oldest is closed."""
+_SOURCE = int(zmq.SRCFD)
 _DONT_WAIT, _MORE = int(zmq.DONTWAIT), int(zmq.DONTWAIT | zmq.SNDMORE)
 
 
 class _Reader:
     """Owns a socket, and passes each of its messages to `on_message`."""
 
-    def __init__(self, source: Socket, on_message: Callable[[list[bytes]], None]) -> None:
+    def __init__(self, source: Socket, on_message: Callable[[list[zmq.Frame]], None]) -> None:
         self._socket = source
         self._on_message = on_message
         self._loop = asyncio.get_running_loop()
@@ -51,7 +56,10 @@ class _Reader:
         for _ in range(FRAMES_A_TURN):
             if self._socket.closed or not is_readable(self._socket):
                 return
-            self._on_message(self._socket.recv_multipart(_DONT_WAIT))
+            parts = [self._socket.recv(_DONT_WAIT, copy=False)]
+            while parts[-1].more:
+                parts.append(self._socket.recv(_DONT_WAIT, copy=False))
+            self._on_message(parts)
         self._loop.call_soon(self._drain)
 
     def close(self) -> None:
@@ -65,8 +73,48 @@ def _link_socket(context: Context, kind: int, max_frame_bytes: int) -> Socket:
     made.maxmsgsize = max_frame_bytes
     made.sndhwm = made.rcvhwm = MAX_QUEUED_FRAMES
     made.handshake_ivl = HANDSHAKE_LIMIT_MS
-    made.heartbeat_ivl = HEARTBEAT_MS
     return made
+
+
+class _ConnectionLimit:
+    """Keeps the connections of `router` within `MAX_CONNECTIONS`. ZeroMQ itself accepts all, with or without a key."""
+
+    def __init__(self, context: Context, router: Socket) -> None:
+        self._loop = asyncio.get_running_loop()
+        #: Descriptor -> a token that identifies its connection, oldest first.
+        self._open: dict[int, object] = {}
+        self._in_use = -1
+        events = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
+        self._monitor = Monitor(context, self._loop, router, "lane", self._on_event, events)
+
+    def spare(self, descriptor: int) -> None:
+        """Exempt the client's connection, instead of its previous one."""
+        self._in_use = descriptor
+
+    def close(self) -> None:
+        self._open.clear()
+        self._monitor.close()
+
+    def _on_event(self, event: int, descriptor: int) -> None:
+        self._open.pop(descriptor, None)
+        if event == zmq.EVENT_ACCEPTED:
+            self._open[descriptor] = object()
+            self._loop.call_soon(self._close_oldest)
+
+    def _close_oldest(self) -> None:
+        if len(self._open) - (self._in_use in self._open) <= MAX_CONNECTIONS:
+            return
+        descriptor, token = next(item for item in self._open.items() if item[0] != self._in_use)
+        # OSError: the connection has ended, or no descriptor is free and `HANDSHAKE_LIMIT_MS` ends it.
+        with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
+            copy = reserved(lambda: os.dup(descriptor))
+            opened.callback(os.close, copy)
+            self._monitor.drain()  # ZeroMQ reports a disconnect before the descriptor can be reused
+            if self._open.get(descriptor) is token:
+                del self._open[descriptor]
+                connection = socket.socket(fileno=copy)
+                opened.callback(connection.detach)
+                connection.shutdown(socket.SHUT_RDWR)
 
 
 class LaneListener:
@@ -89,9 +137,11 @@ class LaneListener:
         public, router.curve_secretkey = zmq.curve_keypair()
         router.curve_server = True
         self.key = public.decode()
+        self._connections = _ConnectionLimit(self._context, router)
         try:
             self.endpoint = f"tcp://{host}:{_bind(router, host, ports)}"
         except OSError:
+            self._connections.close()
             self._context.destroy(linger=0)
             raise
         self._handler = _Reader(handler, self._authenticate)
@@ -103,16 +153,19 @@ class LaneListener:
             self._router.send(self._peer, frame)
 
     def close(self) -> None:
+        self._connections.close()
         self._router.close()
         self._handler.close()
         self._context.term()
 
-    def _receive(self, parts: list[bytes]) -> None:
-        self._peer = parts[0]
-        self._on_frame(parts[-1])
+    def _receive(self, parts: list[zmq.Frame]) -> None:
+        if parts[0].bytes != self._peer:
+            self._peer = parts[0].bytes
+            self._connections.spare(int(parts[-1].get(_SOURCE)))
+        self._on_frame(parts[-1].bytes)
 
-    def _authenticate(self, parts: list[bytes]) -> None:
-        version, request_id, _domain, _address, _identity, *credentials = parts
+    def _authenticate(self, parts: list[zmq.Frame]) -> None:
+        version, request_id, _domain, _address, _identity, *credentials = (part.bytes for part in parts)
         status = b"200" if credentials == [b"CURVE", self._client_key] else b"400"
         self._handler.send(version, request_id, status, b"", b"", b"")
 
@@ -150,12 +203,13 @@ class LaneDialer:
                 dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_frame_bytes))
                 dealer.curve_serverkey = key.encode()
                 dealer.curve_publickey, dealer.curve_secretkey = self.key.encode(), self._secret
+                dealer.heartbeat_ivl = HEARTBEAT_MS  # only the connecting side pings; see `Listener`
                 dealer.ipv6 = "[" in endpoint
                 dealer.connect(endpoint)
                 on_error.pop_all()
         except zmq.ZMQError as error:
             return str(error)
-        self._links[name] = _Reader(dealer, lambda parts: on_frame(parts[-1]))
+        self._links[name] = _Reader(dealer, lambda parts: on_frame(parts[-1].bytes))
         return ""
 
     def send(self, name: str, frame: bytes) -> None:

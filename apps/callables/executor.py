@@ -7,30 +7,27 @@ code when it is unpickled: use it only with a cluster whose agents you trust wit
 
 from __future__ import annotations
 
-import io
 import itertools
-import pickle
 import sys
 import time
 import weakref
-from collections import ChainMap, deque
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor
-from functools import lru_cache, partial
+from functools import partial
 from pathlib import Path
-from types import CodeType, FunctionType, TracebackType
+from types import TracebackType
 from typing import Any, ParamSpec, TypeVar
 
-import cloudpickle
 import msgspec
 
 from mesos_actor.actors.lane.frames import MAX_FRAME_BYTES
-from mesos_actor.apps.callables.content import CallContent, Content
+from mesos_actor.apps.callables.content import CallContent
 from mesos_actor.apps.callables.framework import CallableFramework
 from mesos_actor.apps.callables.futures import TERMINATION_GRACE_S, CallFuture, Calls
-from mesos_actor.apps.callables.modules import OwnModules
+from mesos_actor.apps.callables.pickling import FunctionCache, PickledFunction, apply_to_chunk, check_size
 from mesos_actor.apps.callables.results import RemoteError, RemoteTraceback, WorkerLost
-from mesos_actor.apps.callables.wire import MAX_CALL_BYTES, WorkerSettings
+from mesos_actor.apps.callables.wire import WorkerSettings
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ExecutorId
@@ -49,14 +46,11 @@ MAX_PENDING = 10_000
 """Limit on unfinished calls, at which `submit` blocks."""
 WORKER_MEM_MB = 64
 """A worker's memory overhead: a Python interpreter with our transport and cloudpickle."""
-MAX_PLAIN_BYTES = 64 << 10
-"""Limit on arguments that are pickled apart from their function."""
-MAX_CACHED_CODE = 256
-"""Limit on code objects whose reduced form is kept."""
-_PLAIN = frozenset({type(None), bool, int, float, complex, str, bytes})
 
 P = ParamSpec("P")
 R = TypeVar("R")
+_Pickle = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
+"""Pickles a call of one function with these arguments."""
 
 
 class ClusterExecutor(Executor):
@@ -111,7 +105,7 @@ class ClusterExecutor(Executor):
             Resources.of(mem=WORKER_MEM_MB),
             data=msgspec.msgpack.encode(settings),
         )
-        self._modules = OwnModules()
+        self._functions = FunctionCache()
         log = log or Log(level="warning")
         self._calls = calls = Calls(max_pending, log)
         share = Resources.of(cpus=cpus, mem=mem_mb)
@@ -131,12 +125,12 @@ class ClusterExecutor(Executor):
         Raises RuntimeError after `shutdown`, and BrokenExecutor if the scheduler has failed. Pickling errors, and
         InvalidInput for a call that is too large, are set on the future.
         """
-        return self._submit(_Function(fn, self._modules), args, kwargs)
+        return self._submit(partial(self._functions.call, fn), args, kwargs)
 
-    def _submit(self, function: _Function, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
+    def _submit(self, function: _Pickle, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
         try:
-            content = function.call(args, kwargs)
-            _check_size(content.size_bytes)
+            content = function(args, kwargs)
+            check_size(content.size_bytes)
         except Exception as error:  # noqa: BLE001 - ProcessPoolExecutor, too, has it in the future
             return self._calls.failed(error)
         return self._calls.submit(content)
@@ -162,12 +156,12 @@ class ClusterExecutor(Executor):
         if chunksize == 1:
             return self._ahead(fn, items, end_s, buffersize)
         chunks = ((chunk,) for chunk in iter(lambda: list(itertools.islice(items, chunksize)), []))
-        return itertools.chain.from_iterable(self._ahead(partial(_apply, fn), chunks, end_s, buffersize))
+        return itertools.chain.from_iterable(self._ahead(partial(apply_to_chunk, fn), chunks, end_s, buffersize))
 
     def _ahead(
         self, fn: Callable[..., Any], items: Iterator[tuple[Any, ...]], end_s: float | None, buffersize: int | None
     ) -> Iterator[Any]:
-        function = _Function(fn, self._modules)
+        function = PickledFunction(fn, self._functions.modules).call
         futures = deque(self._submit(function, args, {}) for args in itertools.islice(items, buffersize))
         return _results(weakref.ref(self), function, items, futures, end_s)
 
@@ -214,107 +208,14 @@ def _schedule(dialer: LaneDialer | None, framework: CallableFramework, **options
             dialer.close()
 
 
-class _Function:
-    """Pickles calls of one function. Calls with plain arguments share one pickle of the function. Other arguments are
-    pickled together with the function, because they may refer to the same objects."""
-
-    def __init__(self, function: Callable[..., Any], modules: OwnModules) -> None:
-        self._function = function
-        self._modules = modules
-        self._shared: CallContent | None = None
-
-    def call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
-        """Pickle a call. Raises pickling errors, InvalidInput and OSError."""
-        values = (*args, *kwargs.values())
-        if not _PLAIN.issuperset(map(type, values)) or sum(map(sys.getsizeof, (*values, *kwargs))) > MAX_PLAIN_BYTES:
-            return self._content(args, kwargs)
-        self._shared = self._shared or self._content((), {})
-        return self._shared.with_arguments(pickle.dumps((args, kwargs), protocol=5))
-
-    def _content(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
-        return CallContent(_pickled((self._function, args, kwargs)), *self._modules.archive(), _name(self._function))
-
-
-def _name(function: Any) -> str:
-    """Return the name under which a function's duration is estimated. The line number distinguishes lambdas."""
-    if isinstance(function, partial):
-        return f"chunk of {_name(function.args[0])}" if function.func is _apply else _name(function.func)
-    if isinstance(function, FunctionType):
-        return f"{function.__qualname__}:{function.__code__.co_firstlineno}"
-    return str(getattr(function, "__qualname__", type(function)))
-
-
-_REDUCERS: Any = cloudpickle.Pickler.dispatch_table
-
-
-def _code(code: CodeType) -> tuple[Any, ...]:
-    """Reduce a code object as cloudpickle does, but keep the file name for tracebacks."""
-    return _reduced_code(code, id(code))
-
-
-@lru_cache(MAX_CACHED_CODE)
-def _reduced_code(code: CodeType, _identity: int) -> tuple[Any, ...]:
-    """The identity is part of the key, because code objects from different files can be equal."""
-    make, parts = _REDUCERS[CodeType](code)
-    return make, tuple(code.co_filename if part == "<dynamic-code>" else part for part in parts)
-
-
-class _CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
-    dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
-
-    def reducer_override(self, obj: Any) -> Any:
-        # Every function that is pickled by value refers to several of cloudpickle's own, which the workers have.
-        # Looking them up would be a large part of the cost of `submit`.
-        if type(obj) is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
-            return NotImplemented
-        return super().reducer_override(obj)
-
-
-class _Pieces(io.RawIOBase):
-    """Collects a pickle. Large `bytes` objects are referenced, not copied."""
-
-    def __init__(self) -> None:
-        self.pieces: list[bytes] = []
-        self._size_bytes = 0
-
-    def writable(self) -> bool:
-        return True
-
-    def write(self, data: Any) -> int:
-        piece = bytes(data)
-        self._size_bytes += len(piece)
-        _check_size(self._size_bytes)
-        self.pieces.append(piece)
-        return len(piece)
-
-
-def _check_size(size_bytes: int) -> None:
-    if size_bytes > MAX_CALL_BYTES:
-        raise InvalidInput(
-            f"the call is longer than {MAX_CALL_BYTES} bytes, which is the most that can be sent; "
-            "put larger arguments into files that the agents can read"
-        )
-
-
-def _pickled(call: Any) -> Content:
-    """Pickle a call. Raises pickling errors and InvalidInput."""
-    file = _Pieces()
-    _CallPickler(file, protocol=5).dump(call)
-    return Content(file.pieces)
-
-
 def _worker_command() -> str:
     """Return the command that starts a worker, using the agent's interpreter if the agent names one."""
     return f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.call_worker'
 
 
-def _apply(fn: Callable[..., R], chunk: list[tuple[Any, ...]]) -> list[R]:
-    return [fn(*items) for items in chunk]
-
-
 def _results(
     executor: weakref.ref[ClusterExecutor],
-    function: _Function,
+    function: _Pickle,
     items: Iterator[tuple[Any, ...]],
     futures: deque[CallFuture[Any]],
     end_s: float | None,

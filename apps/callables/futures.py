@@ -66,11 +66,12 @@ class _Room:
         self._max_calls = max_calls
         self._calls = 0
         self._size_bytes = 0
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()  # entered directly, which is faster than through the condition
+        self._changed = threading.Condition(self._lock)
 
     def take(self, size_bytes: int, wait: bool) -> bool:
         """Reserve capacity for one call. Without `wait`, return False if there is none."""
-        with self._changed:
+        with self._lock:
             while self._calls >= self._max_calls or (self._calls and self._size_bytes + size_bytes > MAX_PENDING_BYTES):
                 if not wait:
                     return False
@@ -80,7 +81,7 @@ class _Room:
             return True
 
     def leave(self, size_bytes: int) -> None:
-        with self._changed:
+        with self._lock:
             self._calls -= 1
             self._size_bytes -= size_bytes
             self._changed.notify_all()
@@ -172,11 +173,12 @@ class Calls:
             )
 
     def _forget(self, number: int, size_bytes: int, future: Future[Any]) -> None:
+        cancelled = future.cancelled()
         with self._lock:
-            if self._futures.pop(number, None) is not None and future.cancelled():
+            if self._futures.pop(number, None) is not None and cancelled:
                 future.set_running_or_notify_cancel()  # notifies wait() and as_completed() at once
         self._room.leave(size_bytes)
-        if future.cancelled():
+        if cancelled:
             with contextlib.suppress(LocalError):  # the run is over: nothing waits any more
                 self.framework.post(Cancelled(number))
 
@@ -222,7 +224,7 @@ class Calls:
         cancellation may be notified only once, and `_forget` does so in another thread."""
         with self._lock:
             future = self._futures.get(number)
-            if future is None or future.running() or future.set_running_or_notify_cancel():
+            if future is None or future._state == RUNNING or future.set_running_or_notify_cancel():
                 return future
             del self._futures[number]
             return None

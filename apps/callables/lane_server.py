@@ -50,8 +50,8 @@ class LeaseRunner:
     def run(self, calls: list[Payload]) -> None:
         if len(calls) > 1:
             os.write(self._new_permits, bytes(len(calls) - 1))
-        self._overdue = self._loop.call_later(OVERDUE_S, lambda: self._send(self.receiver.on_overdue()))
         self._write(msgspec.msgpack.encode(calls))
+        self._overdue = self._loop.call_later(OVERDUE_S, lambda: self._send(self.receiver.on_overdue()))
 
     def revoke(self) -> int:
         try:

@@ -25,7 +25,7 @@ import msgspec
 
 from mesos_actor.actors.lane.frames import STARTED, Payload, entry_end
 from mesos_actor.apps.callables.files import call_path
-from mesos_actor.apps.callables.results import raised, returned
+from mesos_actor.apps.callables.results import raised, returned, short_result
 from mesos_actor.apps.callables.wire import (
     BATCH_HEADER_BYTES,
     BEGUN,
@@ -55,18 +55,19 @@ def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) 
     """Run a task's call. Returns its encoded result and a summary of its exception, empty if there was none."""
     call = _CALLS.decode(data)
     source = call_path(sandbox, task_id) if call.size_bytes else call.pickled
-    return _outcome(source, call.arguments, sandbox / RESULTS / Path(task_id).name, settings)
+    return _outcome(source, call.arguments, str(sandbox / RESULTS / Path(task_id).name), settings)
 
 
-def _outcome(source: bytes | Path, arguments: bytes, path: Path, settings: WorkerSettings) -> tuple[bytes, str]:
+def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
     try:
         # Unpickled for every call, so that no call sees the changes of another in the function's state.
         function, args, kwargs = _opened(source)
         if arguments:
             args, kwargs = _opened(arguments)
-        return returned(function(*args, **kwargs), path, settings), ""
+        value = function(*args, **kwargs)
+        return short_result(value, settings) or returned(value, Path(path), settings), ""
     except BaseException as error:  # noqa: BLE001 - also SystemExit: the call's end is not the process's
-        return raised(error, path, settings)
+        return raised(error, Path(path), settings)
 
 
 def _opened(source: bytes | Path) -> Any:
@@ -117,7 +118,7 @@ def _descriptor(connection: Connection) -> int:
 
 def _serve_lease(task_id: str, setup: Setup, *descriptors: int) -> None:
     """Run a lease's calls until the worker ends it. `LeaseRunner` in lane_server.py describes the descriptors."""
-    results, own_pid, pickled = Path(setup.sandbox) / RESULTS, os.getpid(), b""
+    results, own_pid, pickled = f"{setup.sandbox}/{RESULTS}/", os.getpid(), b""
     with (
         open(descriptors[0], "rb") as channel,
         open(descriptors[1], "rb", buffering=0) as permits,
@@ -130,7 +131,7 @@ def _serve_lease(task_id: str, setup: Setup, *descriptors: int) -> None:
                 os._exit(1)  # the client may have read the journal already, and given this call to another worker
             began_ns = time.perf_counter_ns()
             pickled = _CALLS.decode(function).pickled if function else pickled
-            result, _ = _outcome(pickled, arguments, results / result_name(task_id, number), setup.settings)
+            result, _ = _outcome(pickled, arguments, results + result_name(task_id, number), setup.settings)
             _after_call(own_pid)
             journal.write(entry_end(result, (time.perf_counter_ns() - began_ns) // 1_000))
             journal.flush()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import pickle
+import sys
 import traceback
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures.process import BrokenProcessPool
@@ -14,6 +15,7 @@ from typing import Any, BinaryIO
 import cloudpickle
 import msgspec
 
+from mesos_actor.apps.callables.snapshot import SCALARS
 from mesos_actor.apps.callables.wire import FAILURE, FILE, VALUE, Failure, FileNote, WorkerSettings
 
 MAX_TEXT_CHARS = 100_000
@@ -87,6 +89,15 @@ class ResultWriter(io.RawIOBase):
             return self._memory.getvalue()
         self._file.close()
         return FILE + msgspec.msgpack.encode(FileNote(f"{self._path.parent.name}/{self._path.name}", self._size_bytes))
+
+
+def short_result(value: Any, settings: WorkerSettings) -> bytes:
+    """Encode a short scalar as `returned` does, but several times faster. Returns b"" for any other value."""
+    most_bytes = min(settings.inline_result_bytes, settings.max_result_bytes)
+    if type(value) not in SCALARS or sys.getsizeof(value) > most_bytes:
+        return b""
+    result = VALUE + pickle.dumps(value, 5)
+    return result if len(result) <= most_bytes else b""
 
 
 def returned(value: Any, path: Path, settings: WorkerSettings) -> bytes:

@@ -9,7 +9,8 @@ from contextlib import closing
 import pytest
 import zmq
 
-from mesos_actor.transport.lane import LaneDialer, LaneListener
+from mesos_actor.transport import lane
+from mesos_actor.transport.lane import MAX_CONNECTIONS, LaneDialer, LaneListener
 
 pytestmark = pytest.mark.zmq
 LIMIT_S = 120
@@ -38,6 +39,36 @@ def test_only_the_client_is_admitted() -> None:
             assert await asyncio.wait_for(frames.get(), LIMIT_S) == b"result"
 
     asyncio.run(main())
+
+
+def test_connections_without_a_key_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        frames: asyncio.Queue[bytes] = asyncio.Queue()
+        with (
+            closing(LaneDialer(1_000)) as client,
+            closing(LaneListener("127.0.0.1", [0], client.key, 1_000, frames.put_nowait)) as worker,
+        ):
+            client.dial("w", worker.endpoint, worker.key, frames.put_nowait)
+            client.send("w", b"call")
+            await frames.get()
+            port, strangers = int(worker.endpoint.rpartition(":")[2]), []
+            for _ in range(MAX_CONNECTIONS + 5):
+                strangers.append(await asyncio.open_connection("127.0.0.1", port))
+                await strangers[-1][0].read(1)  # the greeting shows that the connection was accepted
+            for reader, _ in strangers[:5]:
+                await reader.read()
+
+            worker.send(b"on the first connection")
+            assert await frames.get() == b"on the first connection"
+            client.dial("w", worker.endpoint, worker.key, frames.put_nowait)
+            client.send("w", b"on a new one")
+            assert await frames.get() == b"on a new one"
+            for _, writer in strangers:
+                writer.close()
+                await writer.wait_closed()
+
+    monkeypatch.setattr(lane, "HANDSHAKE_LIMIT_MS", 0)
+    asyncio.run(asyncio.wait_for(main(), LIMIT_S))
 
 
 def test_ports_in_use_are_skipped() -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors import callbacks
-from mesos_actor.apps.callables import executor as cluster_executor
+from mesos_actor.apps.callables import pickling
 from mesos_actor.apps.callables.executor import ClusterExecutor, RemoteError, RemoteTraceback
 from mesos_actor.apps.callables.results import opened
 from mesos_actor.apps.callables.wire import VALUE
@@ -126,7 +126,7 @@ def test_a_scheduler_that_is_refused_breaks_everything_with_the_reason(served: S
 
 @pytest.mark.zmq
 def test_calls_that_cannot_be_sent_say_why(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_executor, "MAX_CALL_BYTES", 1000)
+    monkeypatch.setattr(pickling, "MAX_CALL_BYTES", 1000)
     with executor(served) as pool:
         assert isinstance(pool.submit(len, bytes(1001)).exception(10), InvalidInput)
 

@@ -191,6 +191,7 @@ class Agent(Actor):
             tuple((framework.framework_id, framework.info) for framework in frameworks),
             conditions=self.conditions.all,
             ended_tasks=len(self.workload.ended),
+            reports=self.reports.sent_reports(),
             time_us=ctx.now_us,
         )
 

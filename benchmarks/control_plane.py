@@ -46,9 +46,9 @@ def start_agents(
     return started
 
 
-def stop_agents(processes: list[subprocess.Popen[str]]) -> None:
-    for process in processes:
-        process.communicate("")
+def stop_agents(processes: list[subprocess.Popen[str]]) -> int:
+    """End the emulated agents, and return how many registration requests they have sent."""
+    return sum(int(process.communicate("")[0].split()[-1]) for process in processes)
 
 
 async def run_tasks(cluster: LocalCluster, tasks: int) -> tuple[float, float]:
@@ -90,7 +90,7 @@ def register(options: argparse.Namespace) -> None:
         cost = f"master's CPU {cpu_s(master):.2f} s, its RSS {memory_mib(master, 'Rss'):.0f} MiB"
         beside = "Apache Mesos, 10,000: 7.3 s, 467 MB"
         print(f"{options.agents} agents, {how}: {cost}, {took_s:.1f} s until the last was registered ({beside})")
-        stop_agents(agents)
+        print(f"{stop_agents(agents) / options.agents:.2f} registration requests for each agent")
 
 
 def main() -> None:

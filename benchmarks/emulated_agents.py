@@ -5,13 +5,14 @@
 To the master they look like real agents: the same messages over CURVE connections, and the real agent's leader
 discovery (registration.py); all agents of the process share one connection, or with `--separate` each has its own. With
 `--hold` tasks never end. A line `ready TERM SECONDS` is printed, with the monotonic time, whenever all agents have
-registered with the leader of a new term.
+registered with the leader of a new term. The last line, `attempts N`, counts their registration requests.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import sys
 import time
 from collections import Counter
@@ -43,6 +44,8 @@ class EmulatedAgent(Actor):
 
     #: term -> how many have registered with its leader
     registered: Counter[int] = Counter()
+    #: RegisterAgent messages that all agents of this process have sent
+    attempts = 0
 
     def __init__(self, masters: tuple[Address, ...], name: str, total: int, hold: bool) -> None:
         self.name = name
@@ -60,6 +63,7 @@ class EmulatedAgent(Actor):
         self.registration.seek(ctx, at_once=True)
 
     def _introduction(self, ctx: Context, registration: Registration) -> RegisterAgent:
+        EmulatedAgent.attempts += 1
         identity = registration.identity
         return RegisterAgent(
             AgentInfo(self.name, address(ctx.node, ctx.name), RESOURCES, version="emulated"),
@@ -85,8 +89,12 @@ class EmulatedAgent(Actor):
         if self.registration.on_registered(ctx, sender, message) and message.term > self.newest:
             self.newest = message.term
             EmulatedAgent.registered[message.term] += 1
-            if EmulatedAgent.registered[message.term] == self.total:
-                print(f"ready {message.term} {time.monotonic()}", flush=True)
+            self.on_new_term(ctx)
+
+    def on_new_term(self, ctx: Context) -> None:
+        """Print the `ready` line if this agent is the last one to register in this term."""
+        if EmulatedAgent.registered[self.newest] == self.total:
+            print(f"ready {self.newest} {time.monotonic()}", flush=True)
 
     @handles(Refused)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
@@ -143,6 +151,7 @@ async def emulate(
     for runtime in runtimes:
         await runtime.start()
     await asyncio.to_thread(sys.stdin.read)
+    print(f"attempts {EmulatedAgent.attempts}", flush=True)
     for runtime in runtimes:
         await runtime.stop()
 
@@ -157,6 +166,7 @@ def main() -> None:
     parser.add_argument("--hold", action="store_true")
     options = parser.parse_args()
     masters, keys = credentials(options.masters, options.key_dir)
+    gc.disable()  # collections would cost more than the agents
     asyncio.run(emulate(masters, keys, options.name, options.agents, options.separate, options.hold))
 
 

@@ -22,13 +22,10 @@ from mesos_actor.runtime.local_processes import (
     free_ports,
 )
 
-_TICKS = os.sysconf("SC_CLK_TCK")
-
 
 def cpu_s(pid: int) -> float:
-    """User and system time of one process, without its children."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS
+    """User and system time of one process, without its children. Unlike /proc, its CPU clock counts nanoseconds."""
+    return time.clock_gettime(~pid << 3 | 2)  # Linux's clock_getcpuclockid(3), which Python lacks
 
 
 def memory_mib(pid: int, kind: str = "Pss") -> float:

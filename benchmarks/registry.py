@@ -30,11 +30,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from control_plane import start_agents, stop_agents
-from local_cluster import LocalCluster, local_cluster, memory_mib, quiet
+from local_cluster import LocalCluster, cpu_s, local_cluster, memory_mib, quiet
 
 from mesos_actor import Command, Framework, Offer, Status, Task, TaskState
 from mesos_actor.actors.actor import Actor, Context, handles
 from mesos_actor.actors.schedulers.placement import fill
+from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Role, Term, local
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import (
@@ -297,25 +298,27 @@ class Holder(Framework):
         self.waiting = True
 
 
-async def _reregister(options: argparse.Namespace) -> tuple[float, float, float]:
+async def _reregister(options: argparse.Namespace) -> tuple[float, float, float, float]:
     with local_cluster(3) as cluster:
         agents = start_agents(cluster, options.agents, 4, separate=False, hold=True)
         holder = Holder(options.tasks)
         async with running(holder, cluster.masters, key_dir=cluster.key_dir):
-            await asyncio.wait_for(holder.all_run.wait(), 120)
+            await asyncio.wait_for(holder.all_run.wait(), 600)
+            await asyncio.sleep(MasterSettings().ping_interval_ms / 1_000)  # a ping tells agents the cluster's size
             addresses, keys = credentials(cluster.masters, cluster.key_dir, False)
             async with Client(addresses, keys, timeout_s=30) as client:
                 leader = cluster.master_at(await client.leader())
-                began = time.monotonic()
+                began, before_s = time.monotonic(), cluster.cpu_s()
                 os.kill(cluster.pids[f"master{leader}"], signal.SIGKILL)
                 lines = await asyncio.gather(*(asyncio.to_thread(_ready_line, process) for process in agents))
                 await asyncio.wait_for(holder.offered.wait(), 60)
                 (status,) = await client.query("status")
+                name = f"master{cluster.master_at(status['leader'])}"
+                spent_s, rss = cpu_s(cluster.pids[name]) - before_s[name], memory_mib(cluster.pids[name], "Rss")
         stop_agents(agents)
         if status["tasks"].get("RUNNING") != options.tasks:
             sys.exit(f"the new leader knows of {status['tasks']}, and {options.tasks} tasks run")
-        rss = memory_mib(cluster.pids[f"master{cluster.master_at(status['leader'])}"], "Rss")
-        return max(lines) - began, holder.offered_s - began, rss
+        return max(lines) - began, holder.offered_s - began, spent_s, rss
 
 
 def _ready_line(process: subprocess.Popen[str]) -> float:
@@ -329,13 +332,13 @@ def _ready_line(process: subprocess.Popen[str]) -> float:
 def reregister(options: argparse.Namespace) -> None:
     took, offered = [], []
     for _ in range(options.rounds):
-        took_s, offered_s, rss = asyncio.run(_reregister(options))
+        took_s, offered_s, spent_s, rss = asyncio.run(_reregister(options))
         took.append(took_s)
         offered.append(offered_s)
         print(
             f"  {options.agents} agents with {options.tasks} tasks: all registered {took_s:.2f} s after the kill, "
             "first "
-            f"offer {offered_s:.2f} s; the new leader's RSS {rss:.0f} MiB",
+            f"offer {offered_s:.2f} s; the new leader's CPU {spent_s:.2f} s, its RSS {rss:.0f} MiB",
             flush=True,
         )
     print(f"median: {statistics.median(took):.2f} s, first offer {statistics.median(offered):.2f} s")

@@ -36,6 +36,7 @@ from mesos_actor.protocol.messages.registry import (
     key_of,
 )
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.resources.bundle import shared
 from mesos_actor.raft.command_rules import info_error, ownership_error, size_error
 from mesos_actor.raft.registry_records import RegistryState
 
@@ -117,8 +118,9 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     known = state.by_registration.get(command.registration)
     if known is not None:
         return _update_agent(state, cluster, UpdateAgent(known, command.info, command.now_us))
+    info = msgspec.structs.replace(command.info, resources=shared(command.info.resources))
     new = AgentRecord(
-        agent_id(cluster.cluster_id, cluster.next_agent), command.info, command.registration, "admitted", command.now_us
+        agent_id(cluster.cluster_id, cluster.next_agent), info, command.registration, "admitted", command.now_us
     )
     if state.version > 1 and (problem := state.room_error(new)):
         return NotApplied("full", problem)

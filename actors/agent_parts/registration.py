@@ -34,6 +34,9 @@ MAX_HELD_TASKS = 1_000
 """Limit on tasks whose launch waits for a pending registration; further ones are refused."""
 US_PER_TASK = 100
 """Time allowed for the master to process each reported task before the registration is retried."""
+RECOVERY_PATIENCE = 8
+"""The timeout of a registration grows by this multiple of `Ping.recovery_ms`. A retry invalidates the reply to the
+previous attempt, so early retries multiply the work of a leader that is already behind."""
 _MIN_PING_TIMEOUT_MS = 100
 """Lower limit on the ping timeout that a master may set."""
 
@@ -66,6 +69,7 @@ class Registration:
             settings.registration_backoff_ms * 1_000, settings.registration_backoff_max_ms * 1_000
         )
         self._ping_timeout_us = 0
+        self._recovery_us = 0
         #: (sender, order) of launches that wait for the registration reply
         self._held: list[tuple[Address, RunTasks]] = []
 
@@ -137,7 +141,7 @@ class Registration:
         return term < self.term and ctx.principal in TRUSTED
 
     def seek(self, ctx: Context, at_once: bool) -> None:
-        """Search for the leader, now or after a random part of the first back-off, which spreads out 10,000 agents."""
+        """Search for the leader, now or after a random delay that spreads out the cluster's agents."""
         self.connected = False
         self.seeking = True
         self._streams.pause()
@@ -148,19 +152,26 @@ class Registration:
         if at_once:
             self._ask(ctx)
         else:
-            ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(self._backoff_us.wait + 1))
+            ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(max(self._backoff_us.wait, self._recovery_us) + 1))
 
     def _ask(self, ctx: Context, term: Term = UNKNOWN_TERM) -> None:
         """Send a registration to the current candidate, adopting `term` if it is newer. Older leaders are ignored from
         then on: the reported state must stay accurate until the candidate receives it, however late."""
         self._asked = True
         self.term = max(self.term, term)
-        self._attempt = ctx.rng.getrandbits(53)
+        attempt = ctx.rng.getrandbits(53)
+        # A new agent's requests without a term are all one attempt: a leader acts on at most one of them.
+        if self.term or self.agent_id or not self._attempt:
+            self._attempt = attempt
         described = self._describe(ctx, self)
         self._backoff_us.wait = max(self._backoff_us.wait, US_PER_TASK * len(described.tasks))
         ctx.send(self._search.current, msgspec.structs.replace(described, attempt=self._attempt, term=self.term))
         longest_us = self._backoff_us.next()
-        ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(longest_us // 2, longest_us + 1))
+        ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(longest_us // 2, longest_us + 1) + self._patience_us())
+
+    def _patience_us(self) -> int:
+        """Return the additional time for a reply in a large cluster."""
+        return min(RECOVERY_PATIENCE * self._recovery_us, self._backoff_us.longest)
 
     @timer(REGISTER_TIMER)
     def on_register_timer(self, ctx: Context, _rest: str = "") -> None:
@@ -181,7 +192,8 @@ class Registration:
         if message.attempt != self._attempt:
             ctx.log("registered_late", sender=sender, term=message.term)
             if self._asked and sender == self._search.current:
-                ctx.set_timer(REGISTER_TIMER, self._backoff_us.wait)  # slow master; the last attempt is in flight
+                # The master is slow, and the last attempt is in flight.
+                ctx.set_timer(REGISTER_TIMER, self._backoff_us.wait + self._patience_us())
             return False
         mine = self.identity
         if mine.agent_id and (mine.agent_id, mine.cluster_id) != (message.agent_id, message.cluster_id):
@@ -256,6 +268,7 @@ class Registration:
         ctx.send_at_once(sender, answer)  # an agent that waits for its disk is still alive
         if self.connected and sender == self.master and message.connected:
             self.term = message.term
+            self._recovery_us = min(max(0, message.recovery_ms) * 1_000, self._backoff_us.longest)
             ctx.set_timer(PING_TIMER, self._ping_timeout_us)
             if ctx.sometimes("agent-registers-again"):
                 self.seek(ctx, at_once=True)
@@ -287,6 +300,8 @@ class Registration:
         elif self._asked and node == node_of(self._search.current):
             self._search.lost()
             self._held.clear()  # later orders may have been lost
+            if self._recovery_us:  # no reply will come, so the long timeout no longer applies
+                ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(self._recovery_us + 1))
 
     def leave(self, ctx: Context) -> None:
         """Disconnect, and accept no more orders from any master."""

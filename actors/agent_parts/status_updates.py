@@ -64,6 +64,7 @@ class StatusUpdates:
         self._unheard: deque[TaskReport] = deque(maxlen=MAX_UNHEARD)
         #: reports of such tasks since the agent last registered
         self.unasked = 0
+        self._has_registered = False
         self.streams = streams
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()
@@ -290,8 +291,12 @@ class StatusUpdates:
     def resume(self, ctx: Context) -> None:
         """Send all unacknowledged updates after the agent has registered."""
         self._send(ctx, self.streams.resume(ctx.now_us))
-        self.unasked = 0
+        self.unasked, self._has_registered = 0, True
         self._tell_unheard(ctx)
+
+    def sent_reports(self) -> int:
+        """Return the value of `RegisterAgent.reports`. A restart or a full queue may have dropped unsent reports."""
+        return self.unasked if self._has_registered and len(self._unheard) < MAX_UNHEARD else -1
 
     def _send(self, ctx: Context, updates: list[Update]) -> None:
         for update in updates:

@@ -21,12 +21,15 @@ run and N frameworks, even a fair turn comes only every N runs."""
 
 PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are first removed from the order."""
+LARGE_RUN_AGENTS = 100
+"""A run with at least this many agents does not shuffle them if no client can use any."""
 
 
 def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) -> list[Allocation]:
     """Make all possible offers on `candidates`, which are open agents. Reorders `candidates`."""
-    rng.shuffle(candidates)
     parked = _park(state, candidates)
+    if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
+        rng.shuffle(candidates)
     starving = _starving(state)
     offers: list[Allocation] = []
     first, charge, is_bounded, still_open = state.tree.first, state.tree.charge, state.offer_limit.is_set, state.open

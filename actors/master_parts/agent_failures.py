@@ -56,6 +56,11 @@ CALLS_A_TICK = 100
 CALL_ROUNDS = 3
 """After this many rounds the agents' own links have timed out, and they search for the leader themselves."""
 
+AGENT_RECOVERY_US, TASK_RECOVERY_US = 150, 15
+"""A new leader's CPU time to register an agent, and each of its tasks (benchmarks/failover.py)."""
+MIN_RECOVERY_MS = 1_000
+"""A shorter recovery is not announced, because the agents' default back-off covers it."""
+
 GONE = (
     "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
     " directory (--work-dir): it joins as a new agent"
@@ -101,7 +106,7 @@ class AgentFailures:
         """Ping one slice of the agents. Mark those unreachable that missed too many pings or their deadline."""
         self.timers.arm(ctx, "ping", self.settings.ping_interval_ms * 1_000 // SLICES)
         due, lost = self.liveness.tick()
-        here, away = Ping(self.term.number), Ping(self.term.number, connected=False)
+        here, away = Ping(self.term.number, True, self._recovery_ms()), Ping(self.term.number, connected=False)
         for agent_id in due:
             entry = self.cluster.agents[agent_id]
             if entry.address:
@@ -113,10 +118,16 @@ class AgentFailures:
         for agent_id, why in self._in_their_turn(ctx, doomed):
             self._mark_unreachable(ctx, agent_id, why)
 
+    def _recovery_ms(self) -> int:
+        """Return the value of `Ping.recovery_ms`."""
+        tasks = sum([len(framework.tasks) for framework in self.cluster.frameworks.values()])
+        recovery_ms = (AGENT_RECOVERY_US * len(self.cluster.agents) + TASK_RECOVERY_US * tasks) // 1_000
+        return recovery_ms if recovery_ms >= MIN_RECOVERY_MS else 0
+
     def expect_agents(self, ctx: Context) -> None:
         """At the start of a term, give agents a moment to re-register before contacting them."""
         self._calls, self._call_rounds = deque(self.cluster.not_reregistered), CALL_ROUNDS
-        self.timers.arm(ctx, "call", CALL_AFTER_US)
+        self.timers.arm(ctx, "call", CALL_AFTER_US + self._recovery_ms() * 1_000)
 
     @timer("call")
     def call(self, ctx: Context, _rest: str) -> None:

@@ -91,6 +91,10 @@ class Agents:
     def _judge(self, ctx: Context, request: Request, message: RegisterAgent) -> Portions[None]:
         """Refuse a registration that is invalid or meant for another master; otherwise register the agent."""
         sender, tasks, size = request.sender, message.tasks, self.portions.portion_of(ctx)
+        is_ours = message.cluster_id in ("", self.term.cluster_id)
+        if is_ours and message.term < self.term.number and not self._is_first(message):
+            self._ask_anew(ctx, request)  # before the costly validation: every agent begins like this after a failover
+            return
         problem = validation.registration_error(message)
         known: dict[FrameworkId, set[TaskId]] = {}
         for at in range(0, len(tasks), size):
@@ -100,15 +104,14 @@ class Agents:
         if problem:
             ctx.warn("agent_refused", sender=sender, text=problem)
             self.replies.refuse(ctx, sender, message, "invalid", problem)
-        elif message.cluster_id and message.cluster_id != self.term.cluster_id:
+        elif not is_ours:
             text = (
                 f"This agent belongs to cluster {message.cluster_id}, and this master leads {self.term.cluster_id}:"
                 " point the agent at its own masters, or give it an empty work directory"
             )
             self._shut_out(ctx, sender, text)
-        elif message.term != self.term.number and not self._is_first(message):
-            if message.term > self.term.number:
-                ctx.warn("agent_of_the_future", sender=sender, term=message.term, own_term=self.term.number)
+        elif message.term > self.term.number:
+            ctx.warn("agent_of_the_future", sender=sender, term=message.term, own_term=self.term.number)
             self._ask_anew(ctx, request)
         else:
             self._register(ctx, request, message)
@@ -234,9 +237,10 @@ class Agents:
         """Merge the agent's reported state into the master's, and send the resulting notifications."""
         self._make_room(ctx, sender, entry)
         self.cluster.flush()
-        entry.reports = 0
-        if message.ended_tasks:  # also within a term: a report may have been lost with the link or the process
+        # Within a term, the history is fetched again only if a report may have been lost with the link or the process.
+        if message.ended_tasks and not (entry.registered and message.reports == entry.reports):
             self.history.recall_later(ctx, entry.agent_id)
+        entry.reports = 0
         by_us = shift_us(message.time_us, ctx.now_us)
         joined, tasks, size = Rejoined(), message.tasks, self.portions.portion_of(ctx)
         if max(len(tasks), len(entry.tasks)) > size:

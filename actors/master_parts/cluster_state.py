@@ -70,6 +70,7 @@ class ClusterState:
         self.agents_on: dict[Node, dict[AgentEntry, None]] = {}
         self.frameworks_on: dict[Node, dict[FrameworkEntry, None]] = {}
         self.agent_with: dict[str, AgentEntry] = {}
+        self._executor_agents: dict[FrameworkId, dict[AgentId, None]] = {}
         self._freed: dict[Key, list[Resources]] = {}
         self._number = 0
 
@@ -160,6 +161,11 @@ class ClusterState:
         entry.address, entry.connected = Address(""), False
         self.changes.note(("framework", entry.framework_id))
 
+    def agents_of(self, entry: FrameworkEntry) -> list[AgentEntry]:
+        """Return the agents with tasks or executors of the framework, oldest first, without visiting the others."""
+        ids = {*self._executor_agents.get(entry.framework_id, ()), *(task.agent_id for task in entry.tasks.values())}
+        return sorted(filter(None, map(self.agents.get, ids)), key=lambda agent: agent.number)
+
     def forget_framework(self, entry: FrameworkEntry, record: FrameworkRecord) -> None:
         """Remove a framework. Its tasks and executors must be removed from their agents first."""
         assert not entry.tasks
@@ -179,6 +185,9 @@ class ClusterState:
 
     def enter_task(self, framework: FrameworkEntry, agent: AgentEntry, task: TaskEntry) -> None:
         """Add a task to its framework and agent. Its resources are counted separately, by `hold`."""
+        if task.resources == framework.last_resources:
+            task.resources = framework.last_resources
+        framework.last_resources = task.resources
         framework.tasks[task.task_id] = task
         agent.tasks[task] = None
         self.changes.note(task)
@@ -353,6 +362,7 @@ class ClusterState:
 
     def enter_executor(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorEntry) -> None:
         agent.executors.setdefault(framework, {})[executor.info.executor_id] = executor
+        self._executor_agents.setdefault(framework, {})[agent.agent_id] = None
         self.changes.note(("executor", agent.agent_id, framework, executor.info.executor_id))
 
     def is_wanted(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorId) -> bool:
@@ -369,6 +379,7 @@ class ClusterState:
         entry = None if mine is None else mine.pop(executor, None)
         if mine is not None and not mine:
             del agent.executors[framework]
+            _discard(self._executor_agents, framework, agent.agent_id)
         if entry is not None:
             self.release(agent.agent_id, entry, framework)
             self.changes.note(("executor", agent.agent_id, framework, executor))

@@ -207,6 +207,7 @@ class FrameworkEntry:
         "framework_id",
         "incarnation",
         "info",
+        "last_resources",
         "number",
         "recorded_deadline_us",
         "refusals",
@@ -236,6 +237,8 @@ class FrameworkEntry:
         self.attempt = 0
         self.suppressed: tuple[Role, ...] = ()
         self.tasks: dict[TaskId, TaskEntry] = {}
+        #: the resources of its newest task; equal tasks share this object to save memory
+        self.last_resources = Resources()
         self.unreachable: dict[TaskId, TaskEntry] = {}
         self.completed: deque[TaskEntry] = deque(maxlen=max_completed)
         #: (when, agent, task, text) of launches that were refused

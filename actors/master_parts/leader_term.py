@@ -140,7 +140,8 @@ class LeaderTerm:
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         self.composition.on_message(ctx, sender, message)
-        self._tell_watchers(ctx)
+        if self.tables.changes.notes:  # as `_tell_watchers`, without a call for every message
+            self.watchers.wake(ctx)
 
     def on_timer(self, ctx: Context, name: str) -> None:
         self.tables.timers.went_off(name)

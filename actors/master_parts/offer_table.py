@@ -105,6 +105,10 @@ class OfferTable:
     def of_framework(self, framework: FrameworkId) -> list[OfferId]:
         return list(self._of_framework.get(framework, ()))
 
+    def count_of(self, framework: FrameworkId) -> int:
+        """Return the number of the framework's offers, in constant time."""
+        return len(self._of_framework.get(framework, ()))
+
     def of_agent(self, agent: AgentId) -> list[OfferId]:
         return list(self._of_agent.get(agent, ()))
 

@@ -170,7 +170,7 @@ class Offers:
         for one in allocations:
             framework = self.cluster.frameworks.get(one.framework_id)
             if framework is not None and self.backoff.is_backed_off(one.framework_id, framework.info.principal):
-                if one.framework_id in served or self.outstanding.of_framework(one.framework_id):
+                if one.framework_id in served or self.outstanding.count_of(one.framework_id):
                     until_us = ctx.now_us + WITHHELD_US
                     self.allocator.recover(one.framework_id, one.agent_id, one.role, one.resources, until_us)
                     self.want_allocation(ctx)
@@ -220,7 +220,7 @@ class Offers:
         if claimants is None or ctx.now_us < found.expires_us - self.outstanding.timeout_us + patience_ms * 1_000:
             return
         for other in islice(claimants(found.offer.agent_id, found.offer.resources), most):
-            if other in self.cluster.frameworks and not self.outstanding.of_framework(other):
+            if other in self.cluster.frameworks and not self.outstanding.count_of(other):
                 yield self.cluster.frameworks[other]
 
     @timer("first-offers")

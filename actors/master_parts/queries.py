@@ -289,7 +289,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
         row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000  # until it is removed
     row["suppressed_roles"] = list(framework.suppressed)
     row["tasks"] = len(framework.tasks)
-    row["offers"] = len(view.offers.of_framework(framework.framework_id))
+    row["offers"] = view.offers.count_of(framework.framework_id)
     row["used"] = amounts(total(task.resources for task in framework.tasks.values() if task.held))
     return row
 
@@ -463,7 +463,7 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
         return "It has no roles: nothing can be offered to it"
     if set(framework.info.roles) <= set(framework.suppressed):
         return "It has suppressed offers for all its roles: it must revive to get some"
-    offers = len(view.offers.of_framework(framework.framework_id))
+    offers = view.offers.count_of(framework.framework_id)
     if offers:
         return f"It has {offers} offers to answer"
     if not view.backoff.may_have(framework.framework_id, framework.info.principal):

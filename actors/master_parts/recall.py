@@ -69,7 +69,14 @@ def _removed(cluster: ClusterState, framework_id: FrameworkId) -> FrameworkEntry
 def _enter(
     cluster: ClusterState, framework: FrameworkEntry, agent: AgentEntry, reports: Sequence[TaskReport], by_us: int
 ) -> None:
-    everyone = (*framework.completed, *framework.tasks.values())
+    # The cost must not grow with the framework's running tasks, and most pages are older than a full history.
+    ring = framework.completed
+    if ring and len(ring) == ring.maxlen:
+        oldest_us = ring[0].history[-1][0] - by_us
+        reports = [one for one in reports if one.history[-1][0] >= oldest_us or one.task_id in framework.tasks]
+    if not reports:
+        return
+    everyone = (*ring, *filter(None, (framework.tasks.get(report.task_id) for report in reports)))
     known = {(task.task_id, task.container_id): task for task in everyone}
     entries = []
     for report in reports:

@@ -137,9 +137,8 @@ class FrameworkRemovals:
         self.allocator.set_framework_active(framework_id, False)
         self.timers.cancel(ctx, f"failover:{framework_id}")
         self.end_connection(ctx, framework)
-        agents = {task.agent_id for task in framework.tasks.values()}
-        for agent in self.cluster.agents.values():
-            if agent.connected and (agent.agent_id in agents or framework_id in agent.executors):
+        for agent in self.cluster.agents_of(framework):
+            if agent.connected:
                 ctx.send(agent.address, ShutdownFramework(self.term.number, framework_id))
         while framework.tasks:
             for task in list(islice(framework.tasks.values(), size)):
@@ -150,7 +149,7 @@ class FrameworkRemovals:
             if framework.tasks:
                 self.cluster.flush()
                 ctx = yield
-        for agent in self.cluster.agents.values():
+        for agent in self.cluster.agents_of(framework):
             for executor_id in list(agent.executors.get(framework_id, ())):
                 self.cluster.forget_executor(agent, framework_id, executor_id)
         self.cluster.forget_framework(framework, record)

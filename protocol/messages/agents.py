@@ -43,6 +43,8 @@ class RegisterAgent(Message, frozen=True):
     """The number of ended tasks that still have a sandbox and that the agent can report: see RecallTasks."""
     time_us: int = 0
     """The send time, on the same clock as the histories in `tasks`. 0: an older agent without histories."""
+    reports: int = -1
+    """As in Pong. -1: unknown, for example after the agent's restart."""
 
 
 class RecalledTasks(Message, frozen=True):
@@ -102,6 +104,9 @@ class Ping(Message, frozen=True):
 
     term: Term
     connected: bool = True
+    recovery_ms: int = 0
+    """The estimated time that a new leader needs to register all agents; 0 in a small cluster. Agents spread their
+    registrations over this time, and wait longer for the reply."""
 
 
 class RunTasks(Message, frozen=True):

@@ -13,6 +13,7 @@ Parsing and formatting are in `text.py`, ranges in `ranges.py`, attributes (re-e
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 from itertools import groupby
 from typing import Any, Self
 
@@ -357,6 +358,20 @@ def total(bundles: Iterable[Resources]) -> Resources:
         else:
             entries += [Resource(e.name, e.scalar * count, e.ranges, e.items, e.role) for e in bundle.entries]
     return Resources(summed(entries))
+
+
+MAX_SHARED_ENTRIES = 1_024
+"""Limit on the entries that `shared` remembers; the least recently used is evicted."""
+
+
+def shared(bundle: Resources) -> Resources:
+    """Return an equal bundle whose small entries are shared with earlier results, to save memory."""
+    return Resources(tuple([e if e.items or len(e.ranges) > 1 else _first_equal(e) for e in bundle.entries]))
+
+
+@lru_cache(MAX_SHARED_ENTRIES)
+def _first_equal(entry: Resource) -> Resource:
+    return entry
 
 
 def _picked(wanted: Resource, candidates: Sequence[Resource]) -> list[Resource] | None:

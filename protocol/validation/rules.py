@@ -395,12 +395,15 @@ def registration_error(message: RegisterAgent) -> str | None:
 def reports_error(tasks: Sequence[TaskReport], known: dict[FrameworkId, set[TaskId]]) -> str | None:
     """Why a registration's task reports are invalid. `known` holds the tasks reported so far; `tasks` are added to
     it."""
+    valid = None
     for task in tasks:
         named = known.setdefault(task.framework_id, set())
         if task.task_id in named:
             return f"Task '{task.task_id}' of framework {task.framework_id} is reported twice"
         named.add(task.task_id)
-        problem = id_error(task.task_id) or role_error(task.role) or task.resources.error()
+        problem = id_error(task.task_id)
+        if not problem and (task.role, task.resources) != valid:
+            problem, valid = role_error(task.role) or task.resources.error(), (task.role, task.resources)
         if problem:
             return f"Task '{task.task_id}' of framework {task.framework_id}: {problem}"
         if task.state not in REPORTED_STATES:

@@ -26,12 +26,12 @@ def ended(world: World, framework: FrameworkId, task_id: str = "t", ago_us: int 
     )
 
 
-def register(world: World, agent_id: AgentId, name: str = "a", ended_tasks: int = 1) -> None:
+def register(world: World, agent_id: AgentId, name: str = "a", ended_tasks: int = 1, reports: int = -1) -> None:
     """An agent comes to a new leader, and has something to tell."""
     message = RegisterAgent(
         world.agent_info(name), f"reg-{name}", agent_id, ClusterId(""), term=world.master.term, ended_tasks=ended_tasks
     )
-    world.deliver(f"tcp://{name}:1/agent", message)
+    world.deliver(f"tcp://{name}:1/agent", replace(message, reports=reports))
 
 
 def test_what_ended_before_a_failover_is_shown_as_before() -> None:
@@ -195,6 +195,22 @@ def test_a_question_that_was_lost_is_asked_again() -> None:
     world.advance(RECALL_AGAIN_US // 1_000 + 1_000)
 
     assert world.take("tcp://a:1/agent", RecallTasks)
+
+
+@pytest.mark.parametrize(("reports", "requests"), [(1, 0), (2, 1), (-1, 1)])
+def test_a_history_is_fetched_again_only_if_a_report_may_be_lost(reports: int, requests: int) -> None:
+    world = World()
+    agent_id = world.agent()
+    world.start()
+    register(world, agent_id, reports=0)
+    world.one("tcp://a:1/agent", RecallTasks)
+    world.deliver("tcp://a:1/agent", RecalledTasks(agent_id, ()))
+    world.deliver("tcp://a:1/agent", RecalledTasks(agent_id, (), unasked=True, number=1))
+
+    register(world, agent_id, reports=reports)
+    world.advance(100)
+
+    assert len(world.take("tcp://a:1/agent", RecallTasks)) == requests
 
 
 def test_agents_are_asked_a_few_at_a_time() -> None:

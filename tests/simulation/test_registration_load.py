@@ -1,0 +1,52 @@
+"""Agents do not multiply the work of a leader that is behind with their registrations."""
+
+from __future__ import annotations
+
+import pytest
+from emulated_agents import EmulatedAgent  # pyright: ignore[reportMissingImports]
+from failover import measure  # pyright: ignore[reportMissingImports]
+from scale_world import Charged  # pyright: ignore[reportMissingImports]
+
+from mesos_actor.actors.master_parts import agent_failures
+from mesos_actor.simulation.build import cluster
+
+
+@pytest.fixture(autouse=True)
+def no_measured_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("scale_world.time.thread_time_ns", int)
+
+
+@pytest.mark.parametrize("announced", [True, False])
+def test_agents_of_a_large_cluster_wait_for_a_slow_leader(monkeypatch: pytest.MonkeyPatch, announced: bool) -> None:
+    monkeypatch.setattr(agent_failures, "AGENT_RECOVERY_US", 500_000 * announced)
+    sim = cluster(agents=0, seed=0, invariants=False)
+    master, host = sim.masters[0], sim.world.add_host("agents", node="tcp://10.1.0.1:5051")
+    agents = [EmulatedAgent((master.address,), f"agent{n}", 0, hold=True) for n in range(10)]
+    for agent in agents:
+        host.spawn(agent.name, lambda agent=agent: agent, durable=True)  # type: ignore[misc]
+    host.start()
+    sim.run(6)
+
+    master.crash()
+    master.start()
+    assert master.host.process is not None
+    Charged(sim.world, master.host.process, message_us=150_000)
+    before = EmulatedAgent.attempts
+    sim.run(20)
+
+    is_calm = EmulatedAgent.attempts - before <= 2 * len(agents)  # the first request learns the term
+    assert (is_calm and all(agent.registration.connected for agent in agents)) == announced
+
+
+def test_a_new_agent_accepts_the_late_reply_to_its_first_request() -> None:
+    sim = cluster(agents=0, seed=0)
+    sim.master.pause(3_000_000)
+    sim.add_agent()
+    sim.run(10)
+
+    (entry,) = sim.leader.cluster.agents.values()
+    assert entry.connected and not entry.reregistered_us
+
+
+def test_the_failover_benchmark_recovers_every_task() -> None:
+    assert measure(agents=10, tasks_per_agent=3, frameworks=2).known_tasks == 30

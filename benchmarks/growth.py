@@ -15,6 +15,7 @@ import argparse
 import asyncio
 import contextlib
 import json
+import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,6 +33,8 @@ FRAMEWORKS = 50
 MAX_TASKS = 100_000
 PING_S = MasterSettings().ping_interval_ms / 1_000
 LIMIT_S = 600
+CONFIG = "[master]\nmax_missed_pings = 100\n"
+"""On a busy host, a process with thousands of emulated agents answers pings later than any real agent would."""
 
 
 class Meter:
@@ -76,10 +79,10 @@ async def add_work(cluster: LocalCluster, meter: Meter, tasks: int) -> None:
         await meter.rest("loaded")
 
 
-def measure(agents: int) -> dict[str, float]:
+def measure(agents: int, config: str) -> dict[str, float]:
     """Return the figures of one cluster size."""
     tasks = min(MAX_TASKS, TASKS_AN_AGENT * agents)
-    with local_cluster() as cluster:
+    with local_cluster(options=("--config", config)) as cluster:
         meter = Meter(cluster.pids["master"])
         with meter.step("agent", agents):
             processes = start_agents(cluster, agents, PROCESSES, separate=False, hold=True)
@@ -98,9 +101,11 @@ def main() -> None:
     options = parser.parse_args()
     host, points = quiet(), []
     print(host)
-    for agents in options.agents:
-        points.append(measure(agents))
-        print(*(f"{name}={value:g}" for name, value in points[-1].items()), flush=True)
+    with tempfile.NamedTemporaryFile(suffix=".toml") as config:
+        Path(config.name).write_text(CONFIG)
+        for agents in options.agents:
+            points.append(measure(agents, config.name))
+            print(*(f"{name}={value:g}" for name, value in points[-1].items()), flush=True)
     if options.save:
         options.save.write_text(json.dumps({"host": host, "points": points}, indent=1) + "\n")
 

@@ -14,8 +14,10 @@ from mesos_actor.simulation import recording
 from mesos_actor.simulation.checks.agent_api import AGENT_API
 from mesos_actor.simulation.checks.base import STANDARD, ClusterInvariant, Watch
 from mesos_actor.simulation.checks.batches import BATCHES
+from mesos_actor.simulation.checks.endpoints import SignalledAfterTheDelay
 from mesos_actor.simulation.checks.health import HealthFollowsProbes
 from mesos_actor.simulation.checks.history import HISTORY
+from mesos_actor.simulation.checks.hosts import CordonsAreRespected
 from mesos_actor.simulation.checks.intruder import INTRUSION
 from mesos_actor.simulation.checks.machines import MACHINES
 from mesos_actor.simulation.checks.orders import ORDERS
@@ -35,6 +37,8 @@ ALONE_US = 5_000
 INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY),
     *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, HealthFollowsProbes, GroupsShareTheirFate),
+    SignalledAfterTheDelay,
+    CordonsAreRespected,
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""
 
@@ -61,7 +65,8 @@ def cluster(
     A single master's host is `master`; several are `master0`, `master1`, ... `registry`: their replica settings.
     `seed`: defaults to the pytest plugin's (`--sim-seed`), or 0. `plan`: the faults, none by default. When the plugin
     replays a file (`--sim-replay`), the file's seed and faults override both.
-    `master` and `agent`: fields of MasterSettings and AgentSettings.
+    `master` and `agent`: fields of MasterSettings and AgentSettings. `event_write_delay_ms` is 0 unless given, because
+    replay files count messages.
     `runs`: how commands behave. `invariants`: check the invariants (checks/). `tolerate_failures`: restart an actor
     that raises, as in production, instead of stopping the run.
     """
@@ -70,7 +75,8 @@ def cluster(
         seed = recorded.seed if seed is None or recorded.replays else seed
         plan = recorded.plan() or plan
     world = World(plan, seed=seed or 0, settings=settings, tolerate_failures=tolerate_failures)
-    sim = SimCluster(world, MasterSettings(**(master or {})), allocator, runs, masters, registry)
+    fields: dict[str, Any] = {"event_write_delay_ms": 0, **(master or {})}
+    sim = SimCluster(world, MasterSettings(**fields), allocator, runs, masters, registry)
     if recorded is not None:
         recorded.sims.append(sim)
         sim.faults.fixed = recorded.replays

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_of, check_status_json
+from mesos_actor.actors.gateway_parts.discovery import discovery_of
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId, id_error
+from mesos_actor.protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
 from mesos_actor.protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     UNLIMITED,
@@ -25,9 +26,11 @@ from mesos_actor.protocol.messages.values import (
     Status,
     Task,
     TaskLimits,
+    Unavailability,
     Uri,
     Volume,
 )
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import MILLI, Attributes, Resources
 from mesos_actor.protocol.resources.entry import json_of
 from mesos_actor.protocol.task_state import Reason, TaskState
@@ -154,8 +157,14 @@ def attributes_json(attributes: Attributes) -> list[Json]:
 
 def url_json(host: str, address: str, port: int) -> Json:
     """Return the mesos.v1.URL of an agent. The IP address is taken from its actor's `address`."""
-    ip = address.removeprefix("tcp://").rpartition("/")[0].rpartition(":")[0].strip("[]")
+    ip = host_of(Address(address))
     return {"scheme": "http", "address": {"hostname": host, "ip": ip, "port": port}, "path": "/slave(1)"}
+
+
+def unavailability_json(period: Unavailability) -> Json:
+    """A mesos.v1.Unavailability."""
+    duration = {} if period.duration_ns is None else {"duration": {"nanoseconds": period.duration_ns}}
+    return {"start": {"nanoseconds": period.start_ns}, **duration}
 
 
 def offer_json(offer: Offer, framework_id: str, has: Capabilities) -> Json:
@@ -170,6 +179,8 @@ def offer_json(offer: Offer, framework_id: str, has: Capabilities) -> Json:
     }
     if offer.attributes.entries:
         found["attributes"] = attributes_json(offer.attributes)
+    if offer.unavailability is not None:
+        found["unavailability"] = unavailability_json(offer.unavailability)
     if offer.executor_ids:
         found["executor_ids"] = [{"value": executor_id} for executor_id in offer.executor_ids]
     if has.multi_role:
@@ -198,6 +209,7 @@ def task_of(info: Json) -> Task:
         command=command_of(info["command"], info.get("container")) if "command" in info else None,
         executor=executor_of(info["executor"]) if "executor" in info else None,
         name=info["name"],
+        discovery=discovery_of(info["discovery"]) if "discovery" in info else None,
         data=info.get("data", b""),
         kill_grace_ms=DEFAULT_KILL_GRACE_MS if grace is None else duration_ms(grace),
         max_completion_ms=duration_ms(info["max_completion_time"]) if "max_completion_time" in info else 0,
@@ -340,6 +352,8 @@ def status_json(status: Status, has: Capabilities) -> Json:
         found["check_status"] = check_status_json(status.check_status)
     found["source"] = f"SOURCE_{status.source}"
     reason = CHECK_REASONS.get(status.changed_check) or REASONS.get(status.reason, status.reason)
+    if status.killed_by == DRAIN:
+        reason = "AGENT_DRAINING"
     if reason:
         found["reason"] = f"REASON_{reason}"
     if status.update_id:

@@ -15,9 +15,12 @@ from mesos_actor.protocol.messages import (
     checks,
     clients,
     containers,
+    discovery,
+    events,
     exec_sessions,
     executors,
     gateway,
+    hosts,
     http,
     raft,
     records,
@@ -35,6 +38,7 @@ _MODULES: tuple[ModuleType, ...] = (
     agents,
     executors,
     containers,
+    discovery,
     registry,
     raft,
     clients,
@@ -46,6 +50,8 @@ _MODULES: tuple[ModuleType, ...] = (
     agent_api,
     checks,
     exec_sessions,
+    hosts,
+    events,
 )
 
 

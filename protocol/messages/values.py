@@ -23,6 +23,7 @@ from mesos_actor.protocol.ids import (
 from mesos_actor.protocol.messages.base import Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Tasks, Text, Variables
 from mesos_actor.protocol.messages.check_values import PURPOSES, Check, CheckStatus
+from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -227,6 +228,10 @@ class Task(Value, frozen=True):
     group_executor: Id[ExecutorId] = ExecutorId("")
     """The id of Mesos' default executor, which several groups may share. It has no process. The framework gets
     ExecutorLost when it has acknowledged the end of the last task with this id on an agent."""
+    discovery: Discovery | None = None
+    shutdown_delay_ms: int = 0
+    """For a command task: the time between the KILLING update and the first signal, in which proxies stop using the
+    task. A kill that asks for a grace period of 0 does not wait."""
     health_check: Check | None = None
     """Sets `Status.healthy`, and kills the task after repeated failures. A custom executor runs its tasks' checks."""
     readiness_check: Check | None = None
@@ -254,6 +259,15 @@ class Filters(Value, frozen=True):
     refuse_ms: int = DEFAULT_REFUSE_MS
 
 
+class Unavailability(Value, frozen=True):
+    """A period of planned maintenance, in Mesos' unit."""
+
+    start_ns: int
+    """Nanoseconds since 1970."""
+    duration_ns: int | None = None
+    """None: indefinite."""
+
+
 class Offer(Value, frozen=True):
     """Resources of one agent, promised to one framework in one role until taken, declined, rescinded or timed out."""
 
@@ -270,6 +284,8 @@ class Offer(Value, frozen=True):
     """The agent's isolation mechanism. `process` enforces no limits."""
     http_port: int = 0
     """The agent's HTTP port; 0: none."""
+    unavailability: Unavailability | None = None
+    """The agent's planned maintenance."""
 
 
 class Launch(Value, frozen=True):
@@ -434,6 +450,7 @@ class TaskReport(Value, frozen=True):
     """`(time_us, state, reason, message)` since launch, oldest first, on the agent's clock (actors/task_history.py)."""
     healthy: bool | None = None
     """The newest `Status.healthy` that was not None."""
+    discovery: Discovery | None = None
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):
@@ -441,10 +458,11 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
 
     name: str = ""
     labels: Variables = {}
+    discovery: Discovery | None = None
 
     @classmethod
     def of(cls, task: Task | TaskReport) -> TaskSummary:
-        return cls(task.name, task.labels)
+        return cls(task.name, task.labels, task.discovery)
 
 
 class ExecutorReport(Value, frozen=True):

@@ -244,10 +244,7 @@ class Agents:
         """Merge the agent's reported state into the master's, and send the resulting notifications."""
         self._make_room(ctx, sender, entry)
         self.cluster.flush()
-        # Within a term, the history is fetched again only if a report may have been lost with the link or the process.
-        if message.ended_tasks and not (entry.registered and message.reports == entry.reports):
-            self.history.recall_later(ctx, entry.agent_id)
-        entry.reports = 0
+        self.history.on_registration(ctx, entry, message)
         by_us = shift_us(message.time_us, ctx.now_us)
         joined, tasks, size = Rejoined(), message.tasks, self.portions.portion_of(ctx)
         if max(len(tasks), len(entry.tasks)) > size:

@@ -13,7 +13,7 @@ from mesos_actor.actors.master_parts.entries import AgentEntry
 from mesos_actor.actors.master_parts.recall import recall, shift_us
 from mesos_actor.actors.master_parts.term_tables import TermTables
 from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.agents import RecalledTasks, RecallTasks
+from mesos_actor.protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent
 from mesos_actor.protocol.senders import Sender
 
 RECALL_TICK_US = 100_000
@@ -53,6 +53,12 @@ class History:
         self._waiting[agent_id] = 0 if agent_id in self._stale else before
         self._stale.discard(agent_id)
         self.timers.arm(ctx, "recall", max(0, self._next_us - ctx.now_us))
+
+    def on_registration(self, ctx: Context, agent: AgentEntry, message: RegisterAgent) -> None:
+        """Request the agent's ended tasks at its first registration in this term, or if a report may be lost."""
+        if message.ended_tasks and not (agent.registered and message.reports == agent.reports):
+            self.recall_later(ctx, agent.agent_id)
+        agent.reports = 0
 
     def check_reports(self, ctx: Context, agent: AgentEntry, sent: int) -> None:
         """Request the agent's ended tasks unless all `sent` unsolicited reports have arrived."""

@@ -146,3 +146,12 @@ def role_error(role: str) -> str | None:
         if any(c.isspace() or ord(c) < 32 or ord(c) == 127 for c in part):
             return f"Role component '{part}' is invalid because it contains backspace or whitespace"
     return None
+
+
+SIDECAR_NAME = r"[A-Za-z][A-Za-z0-9_-]{0,63}"
+_SIDECAR_ID = re.compile(rf"\.\d+:{SIDECAR_NAME}\Z").search
+
+
+def is_sidecar(task_id: TaskId) -> bool:
+    """Return whether a built-in scheduler's task is a sidecar."""
+    return ":" in task_id and _SIDECAR_ID(task_id) is not None

@@ -310,7 +310,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
         row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000  # until it is removed
     row["suppressed_roles"] = list(framework.suppressed)
     row["tasks"] = len(framework.tasks)
-    row["offers"] = len(view.offers.of_framework(framework.framework_id))
+    row["offers"] = view.offers.count_of(framework.framework_id)
     row["used"] = amounts(total(task.resources for task in framework.tasks.values() if task.held))
     return row
 

@@ -17,11 +17,12 @@ from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES
 from mesos_actor.actors.schedulers.service_copies import is_over
 from mesos_actor.actors.schedulers.service_drain import MovableService
 from mesos_actor.actors.schedulers.service_placement import ServicePlan
+from mesos_actor.actors.schedulers.sidecars import launches
 from mesos_actor.actors.schedulers.sites import Sites
 from mesos_actor.actors.schedulers.specs import ServiceSpec, service_spec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.ids import FrameworkId, Role, is_sidecar
 from mesos_actor.protocol.messages.hosts import InverseOffer
 from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Demand, Offer, Status, Task
@@ -80,7 +81,7 @@ class Service(Framework):
             tasks = self.state.place(offer, now_us, share)
             self._keep()
             if tasks:
-                self.accept(offer, tasks)
+                self.accept(offer, operations=launches(tasks))
                 self.on_launched(tasks, offer)
             else:
                 self.decline(offer, why=refusal)
@@ -88,6 +89,8 @@ class Service(Framework):
         self._go_on()
 
     def on_update(self, status: Status) -> None:
+        if is_sidecar(status.task_id):
+            return
         known = self.state.note(status, self._now_us())
         self._keep()
         if known:

@@ -71,6 +71,17 @@ class Volume(Value, frozen=True):
     read_only: bool = False
 
 
+class GroupVolume(Value, frozen=True):
+    """A directory, empty at first, that tasks of one group share. (Mesos: Volume, SourceType SANDBOX_PATH of PARENT)"""
+
+    name: Id[str]
+    """Tasks that use the same name get the same directory."""
+    path: Id[str]
+    """Where the task sees it: a file name in its sandbox or, with an image, any path."""
+    read_only: bool = False
+    """Needs an image."""
+
+
 class PortMapping(Value, frozen=True):
     """A host port that is forwarded to a container. (Mesos: NetworkInfo.PortMapping)"""
 
@@ -153,6 +164,12 @@ class Command(Value, frozen=True):
     terminal: bool = False
     """The standard streams are a pseudo-terminal, to which clients can attach. All output goes to the file `stdout`.
     Excludes `input`. (Mesos: ContainerInfo.tty_info)"""
+    group_volumes: Few[GroupVolume] = ()
+
+    @property
+    def image(self) -> str:
+        """The container's image; empty if there is none."""
+        return "" if self.container is None else self.container.image
 
 
 class HugePages(Value, frozen=True):
@@ -246,6 +263,9 @@ class Task(Value, frozen=True):
     """Sets `Status.healthy`, and never kills. (Mesos: none)"""
     check: Check | None = None
     """A general check, which only sets `Status.check_status`."""
+    sidecar: bool = False
+    """The task only serves its group, and is killed after the group's last other task has ended. If a sidecar fails,
+    the other tasks end as FAILED. (Mesos: none)"""
 
     @property
     def has_checks(self) -> bool:
@@ -356,6 +376,8 @@ class Status(Value, frozen=True):
     check_status: CheckStatus | None = None
     changed_check: Id[str] = ""
     """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
+    group_executor: Id[ExecutorId] = ExecutorId("")
+    """As in Task; set by the agent."""
 
     @property
     def is_killed_as_unhealthy(self) -> bool:
@@ -380,23 +402,6 @@ class FrameworkInfo(Value, frozen=True):
     framework uses the native protocol and supports everything."""
 
 
-class Location(Value, frozen=True):
-    """The location of a work directory: identifiers of the machine (hashed) and of the directory. Empty: unknown."""
-
-    hardware: str = ""
-    """The id of the mainboard or virtual machine."""
-    instance: str = ""
-    """The cloud instance id."""
-    network: tuple[str, ...] = ()
-    """The id of each network card."""
-    system: str = ""
-    """The id of the installed system, /etc/machine-id. A copied disk has the same one."""
-    path: str = ""
-    inode: int = 0
-    file_system: str = ""
-    """The id of the file system: new file systems give their first directories the same inodes."""
-
-
 MAX_CONDITIONS = 16
 """Conditions kept per agent; further ones are dropped."""
 MAX_CONDITION_TEXT = 500
@@ -417,7 +422,8 @@ class Condition(Value, frozen=True):
 
 
 CHECKS_CAPABILITY = "checks"
-AGENT_CAPABILITIES = (CHECKS_CAPABILITY,)
+GROUPS_CAPABILITY = "task_groups"
+AGENT_CAPABILITIES = (CHECKS_CAPABILITY, GROUPS_CAPABILITY)
 
 
 class AgentInfo(Value, frozen=True):
@@ -459,6 +465,7 @@ class TaskReport(Value, frozen=True):
     healthy: bool | None = None
     """The newest `Status.healthy` that was not None."""
     discovery: Discovery | None = None
+    sidecar: bool = False
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):
@@ -467,10 +474,11 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
     name: str = ""
     labels: Variables = {}
     discovery: Discovery | None = None
+    sidecar: bool = False
 
     @classmethod
     def of(cls, task: Task | TaskReport) -> TaskSummary:
-        return cls(task.name, task.labels, task.discovery)
+        return cls(task.name, task.labels, task.discovery, task.sidecar)
 
 
 class ExecutorReport(Value, frozen=True):

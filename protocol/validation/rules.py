@@ -103,6 +103,8 @@ def task_error(
             f"Task's 'labels' ({shown(next(iter(task.labels)))} ...) have {size} bytes together; at most"
             f" {MAX_LABELS_BYTES} are accepted: put long texts into 'data' or files"
         )
+    if not task.group and (task.sidecar or (task.command is not None and task.command.group_volumes)):
+        return "Task has 'sidecar' or 'group_volumes' set, but no 'group'; launch it in a task group"
     if task.has_checks and (problem := checks_error(task)):
         return problem
     if valid is None or task.resources != valid.resources or task.limits != valid.limits:
@@ -131,6 +133,8 @@ def executor_error(executor: ExecutorInfo) -> str | None:
     """Why this executor cannot run on any agent."""
     if problem := running_executor_error(executor):
         return problem
+    if executor.command.group_volumes:
+        return "Executor's command has 'group_volumes', which are for the tasks of a group; leave them out"
     if problem := limits_error(executor.limits, executor.resources):
         return f"Executor uses invalid limits: {problem}"
     if len(executor.data) + _command_bytes(executor.command) + carried_bytes(executor.command) > MAX_EXECUTOR_BYTES:
@@ -381,12 +385,15 @@ def registration_error(message: RegisterAgent) -> str | None:
 def reports_error(tasks: Sequence[TaskReport], known: dict[FrameworkId, set[TaskId]]) -> str | None:
     """Why a registration's task reports are invalid. `known` holds the tasks reported so far; `tasks` are added to
     it."""
+    valid = None
     for task in tasks:
         named = known.setdefault(task.framework_id, set())
         if task.task_id in named:
             return f"Task '{task.task_id}' of framework {task.framework_id} is reported twice"
         named.add(task.task_id)
-        problem = id_error(task.task_id) or role_error(task.role) or task.resources.error()
+        problem = id_error(task.task_id)
+        if not problem and (task.role, task.resources) != valid:
+            problem, valid = role_error(task.role) or task.resources.error(), (task.role, task.resources)
         if problem:
             return f"Task '{task.task_id}' of framework {task.framework_id}: {problem}"
         if task.state not in REPORTED_STATES:

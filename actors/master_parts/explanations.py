@@ -207,7 +207,7 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
         return "It has no roles: nothing can be offered to it"
     if set(framework.info.roles) <= set(framework.suppressed):
         return "It has suppressed offers for all its roles: it must revive to get some"
-    offers = len(view.offers.of_framework(framework.framework_id))
+    offers = view.offers.count_of(framework.framework_id)
     if offers:
         return f"It has {offers} offers to answer"
     if not view.backoff.may_have(framework.framework_id, framework.info.principal):

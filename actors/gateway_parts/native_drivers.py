@@ -15,7 +15,7 @@ from mesos_actor.actors.gateway_parts.answers import answer
 from mesos_actor.actors.gateway_parts.http_framework import HttpFramework, SubscribeRequest
 from mesos_actor.actors.gateway_parts.subscription_rules import owner_of, subscription_error
 from mesos_actor.actors.gateway_parts.translation import Json
-from mesos_actor.actors.gateway_parts.voices import LIBPROCESS, DriverMessages
+from mesos_actor.actors.gateway_parts.voices import LIBPROCESS, MAX_PORT, DriverMessages
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.mesos.calls import check_call
 from mesos_actor.protocol.mesos.codec import read_protobuf
@@ -28,7 +28,6 @@ MAILBOX = "native-framework-"
 """Prefix of the name of a driver's actor; the exchange of its first request follows."""
 PEER = re.compile(r"scheduler[\w()-]{0,100}@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})", re.ASCII)
 """A driver's pid. Its name becomes the path of the gateway's requests, so a client must not choose it freely."""
-MAX_PORT = 65_535
 
 
 class NativeDrivers:

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 SUFFIX = ".http"
+SASL_SUFFIX = ".sasl"
 SECRET_BYTES = 32
 MAX_DIGEST_BYTES = 256
 NOBODY = Principal("")
@@ -39,18 +40,22 @@ PROXY_HEADERS = frozenset({"forwarded", "via", "x-forwarded-for", "x-forwarded-h
 """Headers which show that the connection's source address is a proxy's and not the client's."""
 
 
-def create_secret(authorized: Path, name: str) -> str:
-    """Create and return the secret of principal `name`, replacing its previous one. Only the digest is stored.
+def create_secret(authorized: Path, name: str, suffix: str = SUFFIX) -> str:
+    """Create and return the secret of principal `name`, replacing its previous one. Only the digest is stored,
+    except with SASL_SUFFIX: CRAM-MD5 needs the secret itself.
 
     Raises SecurityError for an invalid name, or if the file cannot be written.
     """
     if not _is_principal(name):
         raise SecurityError(f"{name!r} cannot be the name of a principal: {NAME_ADVICE}")
     secret = f"{name}.{secrets.token_urlsafe(SECRET_BYTES)}"
-    path = authorized / f"{name}{SUFFIX}"
+    path = authorized / f"{name}{suffix}"
     try:
         authorized.mkdir(mode=0o700, exist_ok=True)
-        path.write_bytes(_digest(secret) + b"\n")
+        if suffix == SASL_SUFFIX:
+            path.unlink(missing_ok=True)
+            path.touch(0o600, exist_ok=False)
+        path.write_bytes((secret.encode() if suffix == SASL_SUFFIX else _digest(secret)) + b"\n")
     except OSError as error:
         raise SecurityError(f"{path} cannot be written: {error.strerror}") from error
     return secret
@@ -79,7 +84,7 @@ class Credentials:
 
     def __init__(self, authorized: Path | None, trust: Iterable[str] = (), hostnames: Iterable[str] = ()) -> None:
         self._authorized = authorized
-        #: The digests as last read, used while a shortage of descriptors or memory prevents reading.
+        #: The files as last read, used while a shortage of descriptors or memory prevents reading.
         self._digests: dict[str, bytes] = {}
         self._hostnames = {"", "localhost", *(name.lower() for name in hostnames)}
         self._trust = [parse_trust("http_trust", rule) for rule in trust]
@@ -92,11 +97,20 @@ class Credentials:
             return self._by_address(headers, connection.peer[0])
         secret = _secret_in(headers["authorization"])
         name = secret.rpartition(".")[0]
-        if not _is_principal(name):
-            return NOBODY
+        return Principal(name) if hmac.compare_digest(self.stored(name, SUFFIX), _digest(secret)) else NOBODY
+
+    def has_sasl(self) -> bool:
+        """Return whether any principal has a SASL secret."""
+        return self._authorized is not None and any(self._authorized.glob(f"*{SASL_SUFFIX}"))
+
+    def stored(self, name: str, suffix: str) -> bytes:
+        """Return the contents of the principal's file with this suffix; empty if there is none."""
+        if self._authorized is None or not _is_principal(name):
+            return b""
+        name += suffix
         try:
             # Read for each request, so that a replaced or deleted secret is refused immediately.
-            descriptor = os.open(f"{self._authorized}/{name}{SUFFIX}", os.O_RDONLY)
+            descriptor = os.open(f"{self._authorized}/{name}", os.O_RDONLY)
             try:
                 self._digests[name] = os.read(descriptor, MAX_DIGEST_BYTES).strip()
             finally:
@@ -104,7 +118,7 @@ class Credentials:
         except OSError as error:
             if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
                 self._digests.pop(name, None)
-        return Principal(name) if hmac.compare_digest(self._digests.get(name, b""), _digest(secret)) else NOBODY
+        return self._digests.get(name, b"")
 
     def _by_address(self, headers: Mapping[str, str], peer: str) -> Principal:
         source = _ip_address(peer)

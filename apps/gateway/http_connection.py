@@ -57,6 +57,8 @@ class Request:
         self.body = bytearray()
         self.head_bytes = 0
         self.principal = Principal("")
+        self.stranger_body_bytes = 0
+        """How much of the body is kept if the request has no principal."""
         self.keep_alive = True
         self.begun = False
         """Whether the headers are complete."""
@@ -223,7 +225,10 @@ class HttpConnection(asyncio.Protocol):
 
     def on_body(self, body: bytes) -> None:
         request, self._read_bytes = self._reading, 0
-        if request is None or not request.principal:
+        if request is None:
+            return
+        if not request.principal:
+            request.body += body[: request.stranger_body_bytes - len(request.body)]
             return
         if request.more:
             self._owner.body(request.exchange, body, last=False)

@@ -161,9 +161,13 @@ class HttpServer:
     def begin(self, connection: HttpConnection, request: Request) -> int:
         exchange = next(self._exchanges)
         self._connections[exchange] = connection
-        principal = request.principal
-        if principal:
+        if request.principal:
             self._credentials[connection] = request.headers
+        self.dispatch(exchange, connection, request)
+        return exchange
+
+    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+        """Send the request to the actor."""
         self._outlet.send(
             self.actor,
             HttpRequest(
@@ -174,12 +178,11 @@ class HttpServer:
                 request.headers,
                 bytes(request.body),
                 request.more,
-                principal,
+                request.principal,
                 connection.here,
                 connection.peer[0],
             ),
         )
-        return exchange
 
     def body(self, exchange: int, data: bytes, last: bool) -> None:
         self._outlet.send(self.actor, HttpBody(exchange, data, last))

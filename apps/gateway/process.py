@@ -13,10 +13,9 @@ import msgspec
 
 from mesos_actor.actors.gateway import GatewaySettings, MasterGateway
 from mesos_actor.apps.gateway.credentials import Credentials
-from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.host import HostLoadPort
-from mesos_actor.apps.gateway.http_server import HttpServer
 from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
+from mesos_actor.apps.gateway.sasl import SaslServer
 from mesos_actor.apps.gateway.supervisor import GatewayConfig
 from mesos_actor.apps.port_sharing.accepted import accepted_sockets
 from mesos_actor.protocol.errors import MesosActorError
@@ -43,7 +42,7 @@ class Gateway:
         authorized = Path(config.authorized) if config.authorized else None
         self._keys = None if authorized is None else load_keys(authorized.parent)
         hostnames = (config.hostname, *(host_and_port("masters", one)[0] for one in config.masters))
-        self._server = HttpServer("", 0, Credentials(authorized, config.trust, hostnames), FairQueue())
+        self._server = SaslServer(Credentials(authorized, config.trust, hostnames))
         self._actor = MasterGateway(GatewaySettings(masters=master_addresses(config.masters), hostname=config.hostname))
 
     def _transport(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:

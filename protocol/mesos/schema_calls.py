@@ -233,6 +233,12 @@ master.Response.ReadFile 1!size:uint64 2!data:bytes
 =master.Response.Type UNKNOWN:0 GET_HEALTH:1 GET_FLAGS:2 GET_VERSION:3 GET_METRICS:4 GET_LOGGING_LEVEL:5 LIST_FILES:6
  READ_FILE:7 GET_STATE:8 GET_AGENTS:9 GET_FRAMEWORKS:10 GET_EXECUTORS:11 GET_OPERATIONS:19 GET_TASKS:12 GET_ROLES:13
  GET_WEIGHTS:14 GET_MASTER:15 GET_MAINTENANCE_STATUS:16 GET_MAINTENANCE_SCHEDULE:17 GET_QUOTA:18
+mesos.internal.AuthenticationMechanismsMessage 1*mechanisms:string
+mesos.internal.AuthenticationStartMessage 1!mechanism:string 2?data:bytes
+mesos.internal.AuthenticationStepMessage 1!data:bytes
+mesos.internal.ExecutorRegisteredMessage 2!executor_info:ExecutorInfo 3!framework_id:FrameworkID
+ 4!framework_info:FrameworkInfo 5!agent_id:AgentID 6!agent_info:AgentInfo
+mesos.internal.ExecutorReregisteredMessage 1!agent_id:AgentID 2!agent_info:AgentInfo
 mesos.internal.ExecutorToFrameworkMessage 1!agent_id:AgentID 2!framework_id:FrameworkID 3!executor_id:ExecutorID
  4!data:bytes
 mesos.internal.ExitedExecutorMessage 1!agent_id:AgentID 2!framework_id:FrameworkID 3!executor_id:ExecutorID
@@ -242,11 +248,22 @@ mesos.internal.FrameworkRegisteredMessage 1!framework_id:FrameworkID 2!master_in
 mesos.internal.FrameworkReregisteredMessage 1!framework_id:FrameworkID 2!master_info:MasterInfo
 mesos.internal.FrameworkToExecutorMessage 1!agent_id:AgentID 2!framework_id:FrameworkID 3!executor_id:ExecutorID
  4!data:bytes
+mesos.internal.KillTaskMessage 1!framework_id:FrameworkID 2!task_id:TaskID 3?kill_policy:KillPolicy
 mesos.internal.LostSlaveMessage 1!agent_id:AgentID
+mesos.internal.ReconnectExecutorMessage 1!agent_id:AgentID
+mesos.internal.RegisterExecutorMessage 1!framework_id:FrameworkID 2!executor_id:ExecutorID
+mesos.internal.ReregisterExecutorMessage 1!executor_id:ExecutorID 2!framework_id:FrameworkID 3*tasks:TaskInfo
+ 4*updates:mesos.internal.StatusUpdate
 mesos.internal.RescindResourceOfferMessage 1!offer_id:OfferID
 mesos.internal.ResourceOffersMessage 1*offers:Offer 2*pids:string
+mesos.internal.ResourceVersionUUID 1?resource_provider_id:ResourceProviderID 2!uuid:UUID
+mesos.internal.RunTaskMessage 1?framework_id:FrameworkID 2!framework:FrameworkInfo 4!task:TaskInfo
+ 5*resource_version_uuids:mesos.internal.ResourceVersionUUID 3?pid:string 6?launch_executor:bool
+mesos.internal.ShutdownExecutorMessage 1?executor_id:ExecutorID 2?framework_id:FrameworkID
 mesos.internal.StatusUpdate 1!framework_id:FrameworkID 2?executor_id:ExecutorID 3?agent_id:AgentID 4!status:TaskStatus
  5!timestamp:double 6?uuid:bytes 7?latest_state:TaskState
+mesos.internal.StatusUpdateAcknowledgementMessage 1!agent_id:AgentID 2!framework_id:FrameworkID 3!task_id:TaskID
+ 4!uuid:bytes
 mesos.internal.StatusUpdateMessage 1!update:mesos.internal.StatusUpdate 2?pid:string
 mesos.scheduler.Call 1?framework_id:FrameworkID 2?type:scheduler.Call.Type 3?subscribe:mesos.scheduler.Call.Subscribe
  4?accept:scheduler.Call.Accept 5?decline:scheduler.Call.Decline

@@ -1,0 +1,147 @@
+"""SASL CRAM-MD5 (RFC 2195), with which Mesos' native scheduler driver proves its credential.
+
+    driver                                 gateway
+    AuthenticateMessage               ──▶
+                                      ◀──  AuthenticationMechanismsMessage
+    AuthenticationStartMessage        ──▶
+                                      ◀──  AuthenticationStepMessage(challenge)
+    AuthenticationStepMessage(digest) ──▶
+                                      ◀──  AuthenticationCompletedMessage, or AuthenticationFailedMessage
+
+Success authenticates the TCP connection that carried the exchange; the driver sends its calls on the same connection.
+Source: Mesos src/authentication/cram_md5/authenticatee.cpp.
+"""
+
+from __future__ import annotations
+
+import hmac
+import re
+import secrets
+from collections import Counter
+from collections.abc import Mapping
+
+import msgspec
+
+from mesos_actor.actors.gateway_parts.answers import HTTP
+from mesos_actor.actors.gateway_parts.translation import Json
+from mesos_actor.actors.gateway_parts.voices import LIBPROCESS, MAX_PORT
+from mesos_actor.apps.gateway.credentials import PROXY_HEADERS, SASL_SUFFIX, Credentials
+from mesos_actor.apps.gateway.fair_queue import FairQueue
+from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
+from mesos_actor.apps.gateway.http_server import HttpServer
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.mesos.codec import CallError, read_protobuf, write_protobuf
+from mesos_actor.protocol.messages.http import ClosePeer, HttpResponse, PeerMessage
+from mesos_actor.transport.security import ANONYMOUS
+
+PREFIX = b"/master/mesos.internal.Authenticat"
+MECHANISM = "CRAM-MD5"
+MAX_MESSAGE_BYTES = 1 << 10
+PEER = re.compile(r"crammd5[-_]authenticatee\([0-9]{1,10}\)@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})")
+
+
+class _Exchange(msgspec.Struct):
+    peer: str
+    challenge: bytes = b""
+
+
+class SaslServer(HttpServer):
+    """The HTTP server of a master's gateway. It serves SASL itself, so that no actor sees a secret."""
+
+    def __init__(self, credentials: Credentials) -> None:
+        super().__init__("", 0, self._principal_of, FairQueue())
+        self._secrets = credentials
+        #: At most one for each connection, so the limits on connections also bound the connections to drivers.
+        self._pending: dict[HttpConnection, _Exchange] = {}
+        #: The principal and the secret that each connection has proved.
+        self._proved: dict[HttpConnection, tuple[Principal, bytes]] = {}
+        #: Refusals since the last review, by text. A driver discards responses, so only the log can show them.
+        self._refusals: Counter[str] = Counter()
+
+    def _review(self) -> None:
+        while self._refusals:
+            text, count = self._refusals.popitem()
+            self._outlet.log("sasl_refused", "warning", text=text, count=count)
+        super()._review()
+
+    def _principal_of(self, headers: Mapping[str, str], connection: HttpConnection) -> Principal:
+        if connection not in self._proved:
+            return self._secrets(headers, connection)
+        name, secret = self._proved[connection]
+        return name if self._secrets.stored(name, SASL_SUFFIX) == secret else Principal("")
+
+    def identify(self, connection: HttpConnection, request: Request) -> Principal:
+        if request.target.startswith(PREFIX):
+            request.stranger_body_bytes = MAX_MESSAGE_BYTES
+        return super().identify(connection, request)
+
+    def closed(self, connection: HttpConnection) -> None:
+        super().closed(connection)
+        self._proved.pop(connection, None)
+        self._finish(connection)
+
+    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+        if not request.target.startswith(PREFIX):
+            super().dispatch(exchange, connection, request)
+            return
+        try:
+            self._step(connection, request)
+            response = HttpResponse(exchange, 202)
+        except CallError as error:
+            self._post(connection, "Failed")
+            self._finish(connection)
+            self._refusals[str(error)] += 1
+            response = HttpResponse(exchange, 403, body=str(error).encode())
+        self._outlet.send(HTTP, response)
+
+    def _step(self, connection: HttpConnection, request: Request) -> None:
+        """Answer one message. Raises CallError, whose text holds nothing that the client has chosen."""
+        kind, pending = request.path.removeprefix("/master/"), self._pending.get(connection)
+        if kind == "mesos.internal.AuthenticateMessage":
+            self._finish(connection)
+            self._pending[connection] = _Exchange(self._peer_of(connection, request))
+            self._post(connection, "Mechanisms", {"mechanisms": [MECHANISM]})
+        elif pending is None:
+            raise CallError(403, "SASL did not begin on this connection; restart the scheduler while its master runs")
+        elif kind == "mesos.internal.AuthenticationStartMessage" and not pending.challenge:
+            if read_protobuf(kind, bytes(request.body[:MAX_MESSAGE_BYTES]))["mechanism"] != MECHANISM:
+                raise CallError(403, f"The only SASL mechanism is {MECHANISM}")
+            pending.challenge = f"<{secrets.token_hex(16)}@mesos-actor>".encode()
+            self._post(connection, "Step", {"data": pending.challenge})
+        elif kind == "mesos.internal.AuthenticationStepMessage" and pending.challenge:
+            if request.principal != ANONYMOUS:
+                response = read_protobuf(kind, bytes(request.body[:MAX_MESSAGE_BYTES]))["data"]
+                self._proved[connection] = self._verified(pending.challenge, response)
+            self._post(connection, "Completed")
+            self._finish(connection)
+        else:
+            raise CallError(403, "The SASL messages are out of order")
+
+    def _peer_of(self, connection: HttpConnection, request: Request) -> str:
+        if request.principal != ANONYMOUS and not self._secrets.has_sasl():
+            raise CallError(403, "No principal has a SASL secret; create one with `mesos-actor init --sasl NAME`")
+        # Other clients may share a proxy's connection. A driver sends an empty Host, which no browser can do.
+        if request.headers.get("host") or not PROXY_HEADERS.isdisjoint(request.headers):
+            raise CallError(403, "SASL needs a direct connection from a native driver")
+        found = PEER.fullmatch(request.headers.get("libprocess-from", ""))
+        if found is None or found[1].strip("[]") != connection.peer[0] or not 0 < int(found[2]) <= MAX_PORT:
+            raise CallError(403, "Libprocess-From is not an authenticatee at the client's address; set LIBPROCESS_IP")
+        return found[0]
+
+    def _verified(self, challenge: bytes, response: bytes) -> tuple[Principal, bytes]:
+        user, _, digest = response.rpartition(b" ")
+        name = Principal(user.decode("ascii", "replace"))
+        secret = self._secrets.stored(name, SASL_SUFFIX)
+        if not hmac.compare_digest(hmac.new(secret, challenge, "md5").hexdigest().encode(), digest) or not secret:
+            raise CallError(403, "The principal or the secret is wrong; use one of `mesos-actor init --sasl NAME`")
+        return name, secret
+
+    def _post(self, connection: HttpConnection, step: str, body: Json | None = None) -> None:
+        if connection in self._pending:
+            name, peer = f"mesos.internal.Authentication{step}Message", self._pending[connection].peer
+            data = b"" if body is None else write_protobuf(name, body)
+            self._outlet.send(LIBPROCESS, PeerMessage(peer, f"master@{connection.here}", name, data))
+
+    def _finish(self, connection: HttpConnection) -> None:
+        if connection in self._pending:
+            self._outlet.send(LIBPROCESS, ClosePeer(self._pending.pop(connection).peer))

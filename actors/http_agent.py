@@ -14,6 +14,7 @@ from mesos_actor.actors.agent_api.endpoints import AgentEndpoints
 from mesos_actor.actors.agent_api.executor_api import ExecutorApi
 from mesos_actor.actors.agent_api.files import Files
 from mesos_actor.actors.agent_api.measurements import FAMILIES, Measurements
+from mesos_actor.actors.agent_api.native_executors import RECEIVED, NativeExecutors
 from mesos_actor.actors.agent_api.nested_containers import NestedContainers
 from mesos_actor.actors.agent_api.operator_api import AgentOperatorApi
 from mesos_actor.actors.agent_api.view import AgentView
@@ -28,13 +29,13 @@ from mesos_actor.protocol.messages.agent_api import HttpDrained
 from mesos_actor.protocol.messages.http import HttpGone, HttpRequest
 from mesos_actor.protocol.senders import Sender
 
-PARTS = (ExecutorApi, Files, Measurements, NestedContainers)
+PARTS = (ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors)
 """The parts that have message handlers, beside those of Agent."""
 READONLY, READWRITE = "mesos-agent-readonly", "mesos-agent-readwrite"
 
 
 class HttpAgent(Agent):
-    """An agent in a process with the ports `http`, `host` and `files`. `work_dir` holds the sandboxes."""
+    """An agent in a process with the ports `http`, `host`, `files` and `libprocess`. `work_dir` holds the sandboxes."""
 
     def __init__(self, settings: AgentSettings, work_dir: str) -> None:
         self._work_dir = work_dir
@@ -43,6 +44,8 @@ class HttpAgent(Agent):
     def more_parts(self) -> tuple[object, ...]:
         self._view = view = AgentView(self.settings, self._work_dir, self.registration, self.workload)
         self._executor_api = ExecutorApi(view, self.executors)
+        self._native = NativeExecutors(view, self.executors, self._executor_api)
+        self.tasks.exit_listeners.append(self._native.on_container_exited)
         self._files = files = Files(view)
         self._nested = NestedContainers(self.sessions)
         self.tasks.exit_listeners.append(self._nested.on_container_exited)
@@ -59,15 +62,18 @@ class HttpAgent(Agent):
         self.routes = {path: _closed_to_executors(route) for path, route in for_clients.items()}
         # These show an executor only what is its own.
         self.routes["/api/v1/executor"] = Route(self._executor_api.on_request, realm="")
+        for kind in RECEIVED:
+            self.routes[f"/mesos.internal.{kind}Message"] = Route(functools.partial(self._native.on_request, kind), "")
         self.routes["/api/v1"] = Route(operator_api.on_request, READWRITE)
         self.routes["/state"] = Route(endpoints.state, READONLY)
         for do in (files.browse, files.read, files.download, files.debug):
             self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False)
-        return self._executor_api, files, measurements, self._nested
+        return self._executor_api, files, measurements, self._nested, self._native
 
     def on_start(self, ctx: Context) -> None:
         self._view.started_us = ctx.now_us
         ctx.log("http", address=self.settings.http_endpoint)
+        self._native.recover(ctx)
         super().on_start(ctx)
 
     @handles(HttpRequest, sender=Sender.PORT)

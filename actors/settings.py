@@ -83,6 +83,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The host's boot id, which the daemon fills in."""
     moved: bool = False
     """The work directory was moved here from another machine or disk, and is no longer used there."""
+    docker_volumes: tuple[str, ...] = ()
+    """The named Docker volumes that tasks may mount, each as `PRINCIPAL=VOLUME`."""
     http_endpoint: str = ""
     """`host:port` of the agent's HTTP API; empty: it has none. Follows from `--http` and `--agent-http-port`."""
     registration_backoff_ms: int = 1_000

@@ -108,9 +108,9 @@ class ExecutorApi:
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
         """Carry out one call. Raises CallError."""
         check_post(request)
-        self._check_identified(request)
+        self.check_identified(request)
         call = READERS[request.headers["content-type"]]("executor.Call", request.body)
-        executor = self._caller(request, call)
+        executor = self.caller(request, call)
         if call["type"] == "SUBSCRIBE":
             self._subscribe(ctx, request, executor, call["subscribe"])
             return
@@ -134,7 +134,8 @@ class ExecutorApi:
         if subscription.is_overrun:
             self._close(ctx, subscription)
 
-    def _check_identified(self, request: HttpRequest) -> None:
+    def check_identified(self, request: HttpRequest) -> None:
+        """Raise CallError unless the request comes from an executor."""
         # The cluster's principal is not enough: a trust rule may give it to every task of this host.
         if request.principal == "anonymous" or request.principal.startswith(EXECUTOR_PRINCIPAL):
             return
@@ -142,7 +143,8 @@ class ExecutorApi:
         expected = any(not executor.address for executor in self._view.workload.executors())
         raise CallError(503 if expected else 403, NOT_IDENTIFIED)
 
-    def _caller(self, request: HttpRequest, call: Json) -> Executor:
+    def caller(self, request: HttpRequest, call: Json) -> Executor:
+        """Return the executor that `call` names. Raises CallError if it is unknown or is not the sender."""
         framework = self._view.workload.frameworks.get(call["framework_id"]["value"])
         if framework is None:
             raise CallError(400, "Framework cannot be found")

@@ -36,7 +36,7 @@ from mesos_actor.actors.agent_parts.exec_sessions import (
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
 from mesos_actor.actors.gateway_parts.answers import HTTP, JSON, PROTOBUF, READERS, accepted_kind, answer, refuse
 from mesos_actor.actors.gateway_parts.translation import Json
-from mesos_actor.protocol.ids import Address, ContainerId
+from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.mesos.codec import records
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.mesos.recordio import RecordReader
@@ -61,6 +61,7 @@ MAX_INPUTS_PER_PRINCIPAL = 16
 MAX_INPUT_RECORD_BYTES = 1 << 20
 """Limit on the buffer of an input stream, which any principal can fill before the stream names a session."""
 MAX_WAITERS = 1_000
+"""Limit on the waiting requests of one principal."""
 NO_TERMINAL = "I/O switchboard server was disabled for this container"
 """Mesos' command line recognizes this text."""
 
@@ -97,7 +98,7 @@ class NestedContainers:
         self._sessions = sessions
         self._running: dict[str, _Session] = {}
         self._inputs: dict[int, _Input] = {}
-        self._waiters: dict[int, tuple[str, Reply]] = {}
+        self._waiters: dict[int, tuple[str, Reply, Principal]] = {}
         #: Calls that have no agent.Response, by type.
         self.calls: dict[str, Callable[[Context, HttpRequest, Json], None]] = {
             "LAUNCH_NESTED_CONTAINER_SESSION": self._launch_session,
@@ -201,7 +202,7 @@ class NestedContainers:
             self._answer_waiters(ctx, end_of(exited, exited.container_id))
 
     def _answer_waiters(self, ctx: Context, result: ExecResult) -> None:
-        for exchange, (name, reply) in list(self._waiters.items()):
+        for exchange, (name, reply, _) in list(self._waiters.items()):
             if name == result.session:
                 del self._waiters[exchange]
                 reply(ctx, termination(result))
@@ -243,10 +244,10 @@ class NestedContainers:
         session = self._find(request, name)
         if session is not None and session.end is not None:
             reply(ctx, termination(session.end))
-        elif len(self._waiters) >= MAX_WAITERS:
-            raise CallError(503, f"{MAX_WAITERS} requests wait for containers already; try again")
+        elif sum(principal == request.principal for _, _, principal in self._waiters.values()) >= MAX_WAITERS:
+            raise CallError(503, f"{MAX_WAITERS} requests of this principal wait for containers already; try again")
         else:
-            self._waiters[request.exchange] = (name, reply)
+            self._waiters[request.exchange] = (name, reply, request.principal)
 
     def _kill(self, ctx: Context, request: HttpRequest, call: Json) -> None:
         name = name_of(call["container_id"])

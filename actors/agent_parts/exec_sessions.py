@@ -163,7 +163,8 @@ class ExecSessions:
         session = ExecSession(principal, owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal)
         order: SpawnExec | OpenAttachment
         if isinstance(request, StartExec):
-            _check_not_docker(launch)
+            if nested_id:
+                _check_not_docker(launch)
             order = SpawnExec(
                 NO_ID, request.session, _with_command(launch, request.command), entry.pid, request.terminal, nested_id
             )
@@ -190,7 +191,6 @@ class ExecSessions:
         """Signal a container's command, and call `then` with the outcome. Raises ExecRefused."""
         entry = self.container(principal, request.container_id)
         launch = self.launch_of(entry)
-        _check_not_docker(launch)
         _check_signal(request.signal)
         if len(self.signals) >= MAX_PENDING_SIGNALS:
             raise ExecRefused("full", f"{MAX_PENDING_SIGNALS} signals are being sent already; try again")
@@ -325,7 +325,7 @@ def _check_signal(number: int) -> None:
 def _check_not_docker(launch: LaunchContainer) -> None:
     if launch.command.container is not None and launch.command.container.type == DOCKER:
         raise ExecRefused(
-            "unsupported", "the task runs in Docker Engine; use `docker exec` or `docker kill` on its host"
+            "unsupported", "the task runs in Docker Engine, which has no nested containers; use a session"
         )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
 from mesos_actor.actors.agent_parts.launches import (
     TaskOutcome,
@@ -61,6 +62,7 @@ class Tasks:
     ) -> None:
         self._max_tasks = settings.max_tasks
         self._keeps_limits = settings.isolation != "process"
+        self._docker_volumes = settings.docker_volumes
         self._http_endpoint = settings.http_endpoint
         self._registration = registration
         self._reports = reports
@@ -84,7 +86,7 @@ class Tasks:
         for task in message.tasks:
             if (framework_id, task.task_id) in streams or task.task_id in framework.runs:
                 continue
-            problem = task_error(task)
+            problem = task_error(task) or volume_refusal(task, framework.info.principal, self._docker_volumes)
             if problem is not None:
                 self._reports.drop_once(
                     ctx, master, framework_id, task.task_id, Reason.TASK_INVALID, problem, TaskState.ERROR

@@ -265,16 +265,24 @@ def uri_of(info: Json) -> Uri:
     )
 
 
+def volume_of(info: Json) -> Volume:
+    """Convert a mesos.v1.Volume. Raises InvalidInput."""
+    target, read_only, source = info["container_path"], info.get("mode") == "RO", info.get("source", {})
+    if "host_path" in info:
+        return Volume(info["host_path"], target, read_only)
+    if (named := source.get("docker_volume")) is None:
+        raise InvalidInput(f"Volume at '{target}' has no 'host_path' and no 'docker_volume', the only sources known")
+    if named.get("driver_options", {}).get("parameter"):
+        raise InvalidInput(f"Volume at '{target}' has 'driver_options'; give them to `docker volume create` instead")
+    return Volume("", target, read_only, name=named["name"], driver=named.get("driver", ""))
+
+
 def container_of(info: Json) -> ContainerSpec | None:
     """Convert a mesos.v1.ContainerInfo; None if it has neither image nor volumes. Raises InvalidInput."""
     docker = info.get("type") == "DOCKER"
     own = info.get("docker", {}) if docker else info.get("mesos", {}).get("image", {}).get("docker", {})
     image = own.get("image" if docker else "name", "")
-    volumes = []
-    for one in info.get("volumes", ()):
-        if "host_path" not in one:
-            raise InvalidInput(f"Volume at '{one.get('container_path', '')}' has no 'host_path', the only source known")
-        volumes.append(Volume(one["host_path"], one["container_path"], one.get("mode") == "RO"))
+    volumes = [volume_of(one) for one in info.get("volumes", ())]
     if not (image or volumes):
         return None
     bridge = own.get("network") == "BRIDGE"

@@ -74,6 +74,10 @@ def start(
     volume_roots: Annotated[
         str | None, typer.Option(metavar="DIR[,…]", help="What is in these may be a volume of containers.")
     ] = None,
+    docker_volumes: Annotated[
+        str | None,
+        typer.Option(metavar="PRINCIPAL=VOLUME[,…]", help="Let a principal's tasks mount a named Docker volume."),
+    ] = None,
     confine_all: Annotated[
         bool, typer.Option("--confine-all", help="Confine commands without a container of their own, too.")
     ] = False,
@@ -150,6 +154,7 @@ def start(
         "cgroup_root": cgroup_root,
         "containerizers": containerizers,
         "volume_roots": volume_roots,
+        "docker_volumes": docker_volumes,
         "confine_all": confine_all or None,
         "container_subnet": container_subnet,
         "config": config,
@@ -188,6 +193,9 @@ def init(
     http: Annotated[
         str | None, typer.Option(metavar="NAME", help="Make and print the HTTP secret of principal NAME.")
     ] = None,
+    sasl: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Make and print NAME's secret for Mesos' native driver.")
+    ] = None,
 ) -> None:
     """Make the key of a new cluster; copy the directory to every master and agent.
 
@@ -196,19 +204,21 @@ def init(
 
     With --http, a secret for HTTP clients instead, which replaces NAME's previous one: copy authorized/NAME.http to the
     other masters and agents. The name `cluster` has an operator's rights.
+
+    With --sasl, the same for Mesos' native scheduler driver. authorized/NAME.sasl holds the secret itself.
     """
     from mesos_actor.transport.security import create_client_key, create_cluster_key, load_keys, user_key_dir
 
     directory = Path(key_dir).expanduser() if key_dir else user_key_dir()
-    if http is not None:
-        if client:
-            raise typer.BadParameter("give either --http or --client")
-        from mesos_actor.apps.gateway.credentials import create_secret
+    if (principal := sasl if http is None else http) is not None:
+        if client or None not in (http, sasl):
+            raise typer.BadParameter("give either --http or --client or --sasl")
+        from mesos_actor.apps.gateway.credentials import SASL_SUFFIX, SUFFIX, create_secret
 
         authorized = load_keys(directory).authorized
         if authorized is None:
             raise typer.BadParameter(f"{directory} holds a client's key; run this with the --key-dir of a master")
-        print(create_secret(authorized, http))
+        print(create_secret(authorized, principal, SASL_SUFFIX if http is None else SUFFIX))
         return
     if client:
         print(create_client_key(directory))

@@ -13,6 +13,7 @@ from mesos_actor.apps.gateway.agent_server import AgentServer
 from mesos_actor.apps.gateway.credentials import Credentials
 from mesos_actor.apps.gateway.executor_credentials import ExecutorCredentials, executor_token
 from mesos_actor.apps.gateway.host import HostLoadPort
+from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
 from mesos_actor.isolation.sandbox_browser import SandboxBrowser
 from mesos_actor.protocol import environment
@@ -50,6 +51,7 @@ class AgentHttp:
             self._server = AgentServer(host, port, ExecutorCredentials(keys, holders, others), holders)
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort())
+        runtime.add_port("libprocess", LibprocessPort(AgentServer.actor))
         runtime.add_port("files", SandboxBrowser(work_dir))
 
     def agent(self, settings: AgentSettings, node: Node) -> HttpAgent:

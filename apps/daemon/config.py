@@ -28,6 +28,7 @@ from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.resources import text as resource_text
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.validation.container import VOLUME_NAME
 from mesos_actor.runtime import config_values
 from mesos_actor.runtime.config_values import (
     DEFAULT_MASTER_PORT,
@@ -139,14 +140,26 @@ def _text_or_file(where: str, value: object) -> str:
     return _content(where, Path(path)).strip()
 
 
+def _items(where: str, value: object) -> tuple[str, ...]:
+    items = value if isinstance(value, list) else config_values.text(where, value).split(",")
+    return tuple(config_values.text(where, item).strip() for item in items)
+
+
 def _trust_rules(where: str, value: object) -> tuple[str, ...]:
     from mesos_actor.apps.gateway.credentials import parse_trust
 
-    items = value if isinstance(value, list) else config_values.text(where, value).split(",")
-    rules = tuple(config_values.text(where, item).strip() for item in items)
+    rules = _items(where, value)
     for rule in rules:
         parse_trust(where, rule)
     return rules
+
+
+def _volume_grants(where: str, value: object) -> tuple[str, ...]:
+    grants = _items(where, value)
+    for grant in grants:
+        if not re.fullmatch(f"[^=]+={VOLUME_NAME}", grant):
+            raise refused(where, grant, "is not PRINCIPAL=VOLUME", "write airflow=dags,airflow=logs")
+    return grants
 
 
 def _zookeeper_url(where: str, value: object) -> str:
@@ -186,6 +199,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
     "cgroup_root": config_values.cgroup_root,
     "containerizers": config_values.names,
     "volume_roots": config_values.directories,
+    "docker_volumes": _volume_grants,
     "confine_all": config_values.switch,
     "container_subnet": config_values.subnet,
     "log_json": config_values.switch,
@@ -193,7 +207,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
 }
 """Setting name, as written in the file -> its parser."""
 
-_AGENTS_OWN = ("isolation", "isolation_warning", "location", "boot_id", "moved", "http_endpoint")
+_AGENTS_OWN = ("isolation", "isolation_warning", "location", "boot_id", "moved", "http_endpoint", "docker_volumes")
 """Fields of AgentSettings that the daemon fills in itself."""
 
 _TABLES = {

@@ -65,6 +65,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     containerizers: tuple[str, ...] = ()
     """Additional containerizers, named by their installed entry points."""
     volume_roots: tuple[str, ...] = ()
+    docker_volumes: tuple[str, ...] = ()
+    """The named Docker volumes that tasks may mount, each as `PRINCIPAL=VOLUME`."""
     confine_all: bool = False
     container_subnet: str = DEFAULT_SUBNET
     """The subnet for containers on the `bridge` network."""
@@ -105,5 +107,6 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
             boot_id=boot_id,
             moved=self.moved,
             http_endpoint="",
+            docker_volumes=self.docker_volumes,
             **self.agent,
         )

@@ -16,6 +16,9 @@ from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AwaitDrain, ResumeBody, AbortResponse), Sender.PORT)
+NATIVE_REGISTRATION = b"/mesos.internal.RegisterExecutorMessage "
+MAX_SEARCHES, SEARCH_PAUSE_S = 50, 0.2
+"""A native driver registers only once, perhaps before the agent knows its process id. So its search is repeated."""
 
 
 class _PacedConnection(HttpConnection):
@@ -31,10 +34,16 @@ class _PacedConnection(HttpConnection):
             super().data_received(data)
         else:
             self.transport.pause_reading()
-            holders.search(self, functools.partial(self._searched, data))
+            self._search(holders, data, MAX_SEARCHES if NATIVE_REGISTRATION in data.partition(b"\r\n")[0] else 1)
 
-    def _searched(self, data: bytes) -> None:
+    def _search(self, holders: SocketHolders, data: bytes, searches: int) -> None:
         if not self.transport.is_closing():
+            holders.search(self, functools.partial(self._searched, holders, data, searches - 1))
+
+    def _searched(self, holders: SocketHolders, data: bytes, searches: int) -> None:
+        if searches and self not in holders.found:
+            self._loop.call_later(SEARCH_PAUSE_S, self._search, holders, data, searches)
+        elif not self.transport.is_closing():
             self.transport.resume_reading()
             self.data_received(data)
 

@@ -1,7 +1,7 @@
 """The libprocess port: sends messages to native drivers as HTTP requests, on one outgoing connection for each.
 
 Requests are pipelined and responses are discarded. As in libprocess, a closed connection means that the peer is dead;
-the gateway then receives PeerGone. A peer with more than MAX_WAITING_BYTES unsent is disconnected.
+the actor then receives PeerGone. A peer with more than MAX_WAITING_BYTES unsent is disconnected.
 """
 
 from __future__ import annotations
@@ -83,9 +83,10 @@ class Peer(asyncio.Protocol):
 
 
 class LibprocessPort:
-    """Delivers each PeerMessage, connecting to the peer first if necessary."""
+    """Delivers each PeerMessage, connecting to the peer first if necessary. `actor` receives each PeerGone."""
 
-    def __init__(self) -> None:
+    def __init__(self, actor: Address = GATEWAY) -> None:
+        self._actor = actor
         self._peers: dict[str, Peer] = {}
         self._closing: dict[Peer, None] = {}
 
@@ -108,11 +109,11 @@ class LibprocessPort:
                 next(iter(self._closing)).close()
 
     def lost(self, name: str, peer: Peer) -> None:
-        """Report a lost peer to the gateway. A later message opens a new connection."""
+        """Report a lost peer. A later message opens a new connection."""
         self._closing.pop(peer, None)
         if self._peers.get(name) is peer:
             del self._peers[name]
-            self._outlet.send(GATEWAY, PeerGone(name))
+            self._outlet.send(self._actor, PeerGone(name))
 
     def on_flush(self) -> None:
         """Do nothing: messages are written immediately."""

@@ -27,6 +27,7 @@ from mesos_actor.isolation.pipeline.command import CommandError, owner_of
 from mesos_actor.isolation.pipeline.fetch import Reader, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Volume
 from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 
 ENGINE_PAUSE_S = 1.0
@@ -172,6 +173,9 @@ class ContainerThread:
         assert launch is not None
         volumes = spec_of(launch.command).volumes
         for volume, mount in zip(volumes, parameters["HostConfig"]["Mounts"][1:], strict=True):
+            if volume.name:
+                self._check_named(volume)
+                continue
             real = os.path.realpath(volume.host_path)
             problem = volume_error(msgspec.structs.replace(volume, host_path=real), self._options.volume_roots)
             if problem is None and not os.path.lexists(real):
@@ -179,6 +183,14 @@ class ContainerThread:
             if problem is not None:
                 raise LaunchFailed("sandbox", problem)
             mount["Source"] = real
+
+    def _check_named(self, volume: Volume) -> None:
+        """The engine would silently create a missing volume as an empty local one."""
+        driver = self._engine.volume_driver(volume.name)
+        if not driver:
+            raise LaunchFailed("sandbox", f"volume: {volume.name!r} is not on this host; run `docker volume create`")
+        if volume.driver and volume.driver not in (driver, driver.removesuffix(":latest")):
+            raise LaunchFailed("sandbox", f"volume: {volume.name!r} has the driver {driver!r}, not {volume.driver!r}")
 
     def _create(self, parameters: dict[str, Any]) -> str:
         try:

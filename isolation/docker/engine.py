@@ -6,9 +6,11 @@ The podman service (`podman system service`) supports the same calls. An `Engine
 from __future__ import annotations
 
 import contextlib
+import io
+import socket
 import threading
 from collections.abc import Callable, Generator
-from typing import IO, Any, Protocol
+from typing import IO, Any, NamedTuple, Protocol
 
 from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
 from mesos_actor.protocol.errors import MesosActorError
@@ -29,12 +31,25 @@ class EngineError(MesosActorError):
         self.kind = kind
 
 
+class Exec(NamedTuple):
+    """A command that was started in a running container."""
+
+    exec_id: str
+    input: socket.socket
+    output: io.BufferedReader
+    """A terminal's bytes; without a terminal, frames of stdout and stderr (Docker Engine API, ContainerAttach)."""
+
+
 class Engine(Protocol):
     """The engine operations that the containerizer needs. Every method may raise EngineError."""
 
     def close(self) -> None: ...
     def ping(self) -> str:
         """Return the engine's version."""
+        ...
+
+    def volume_driver(self, name: str) -> str:
+        """Return the driver of a named volume; empty if the volume does not exist."""
         ...
 
     def has_image(self, name: str) -> bool: ...
@@ -221,3 +236,30 @@ class DockerEngine:
         except EngineError as error:
             if error.kind not in ("missing", "conflict"):  # already removed, or being removed
                 raise
+
+    def volume_driver(self, name: str) -> str:
+        try:
+            found = self._call(lambda: self._api.inspect_volume(name))
+        except EngineError as error:
+            if error.kind == "missing":
+                return ""
+            raise
+        return str(found["Driver"]) if found["Name"] == name else ""
+
+    def start_exec(self, engine_id: str, argv: list[str], env: list[str], terminal: bool) -> Exec:
+        """Start a command in a container. Its streams have no timeout."""
+        made = self._call(lambda: self._api.exec_create(engine_id, argv, stdin=True, tty=terminal, environment=env))
+        self._upgraded = self._call(lambda: self._api.exec_start(made["Id"], tty=terminal, socket=True))
+        stream: socket.socket = getattr(self._upgraded, "_sock", self._upgraded)
+        stream.settimeout(None)
+        # Output that arrived together with the headers is in the response's buffer, and no longer in the socket.
+        return Exec(made["Id"], stream, self._upgraded._response.raw._fp.fp)
+
+    def inspect_exec(self, exec_id: str) -> tuple[int, int | None]:
+        """Return the command's pid on the engine's host (0: not started) and its exit code (None: not ended)."""
+        found = self._call(lambda: self._api.exec_inspect(exec_id))
+        return found["Pid"], None if found["Running"] else found["ExitCode"]
+
+    def resize_exec(self, exec_id: str, rows: int, columns: int) -> None:
+        """Set the size of the command's terminal."""
+        self._call(lambda: self._api.exec_resize(exec_id, rows, columns))

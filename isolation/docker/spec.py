@@ -118,8 +118,7 @@ def create_parameters(
     for name, value in env.items():
         if not name or "=" in name or "\0" in name or "\0" in value:
             raise CommandError(f"env: {name!r} cannot be set: names are not empty and have no '=', nothing has a NUL")
-    mounts = [_mount(sandbox, SANDBOX_INSIDE, False)]
-    mounts += [_mount(volume.host_path, volume.container_path, volume.read_only) for volume in spec.volumes]
+    mounts = [_mount(volume) for volume in (Volume(sandbox, SANDBOX_INSIDE), *spec.volumes)]
     host: dict[str, Any] = {
         "NetworkMode": _NETWORKS[spec.network],
         "Mounts": mounts,
@@ -164,8 +163,9 @@ def create_parameters(
     return body
 
 
-def _mount(source: str, target: str, read_only: bool) -> dict[str, Any]:
-    return {"Type": "bind", "Source": source, "Target": target, "ReadOnly": read_only}
+def _mount(volume: Volume) -> dict[str, Any]:
+    kind, source = ("volume", volume.name) if volume.name else ("bind", volume.host_path)
+    return {"Type": kind, "Source": source, "Target": volume.container_path, "ReadOnly": volume.read_only}
 
 
 def exited_of(container_id: ContainerId, state: EngineState, killed: bool) -> ContainerExited:

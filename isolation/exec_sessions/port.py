@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import functools
 import signal
 from collections.abc import Mapping
@@ -72,6 +74,9 @@ class ExecPort:
                 self._sessions[name] = SessionProcess(request, targets, send)
             elif isinstance(request, OpenAttachment):
                 self._sessions[name] = Attachment(request, targets, send)
+            elif container := targets.engine_name(request.launch):
+                sent = asyncio.get_running_loop().run_in_executor(None, _signal_in_engine, container, request)
+                sent.add_done_callback(lambda done: send(done.result()))
             else:
                 with targets.open(request.launch, request.pid) as target:
                     signal.pidfd_send_signal(target.pidfd, request.signal)
@@ -86,3 +91,15 @@ class ExecPort:
         """Kill all sessions. The port stays usable."""
         while self._sessions:
             self._sessions.popitem()[1].close()
+
+
+def _signal_in_engine(container: str, request: SendSignal) -> ExecResult:
+    from mesos_actor.isolation.docker.engine import EngineError, open_engine
+
+    try:
+        with contextlib.closing(open_engine()) as engine:
+            if request.signal:  # an engine may take 0 for its default, SIGKILL
+                engine.kill(container, str(request.signal))
+    except EngineError as error:
+        return ExecResult(request.operation_id, "", error=f"cannot send the signal: {error!s:.1000}")
+    return ExecResult(request.operation_id, "")

@@ -9,7 +9,7 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import mesos_actor
@@ -24,7 +24,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
 )
 
 PROGRAM = (
-    "import sys; sys.path.append(sys.argv[1]); from mesos_actor.isolation.exec_sessions.supervisor import main; "
+    "import sys; sys.path.append(sys.argv[1]); from mesos_actor.isolation.exec_sessions.{} import main; "
     "main(*map(int, sys.argv[2:]))"
 )
 MAX_PACKET_BYTES = 16 << 10
@@ -36,19 +36,31 @@ THREAD_NAME = "exec-session"
 def _start_supervisor(
     spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int
 ) -> subprocess.Popen[bytes]:
-    with targets.open(spawn.launch, spawn.pid) as target, os.fdopen(os.memfd_create("plan")) as plan:
-        os.pwrite(plan.fileno(), json.dumps(targets.plan(spawn, target), default=bytes.hex).encode(), 0)
-        passed = (plan.fileno(), target.pidfd, control)
+    if targets.engine_name(spawn.launch):
+        # The engine's client needs the installed packages, and variables such as DOCKER_HOST.
+        program = ("-P", "-c", PROGRAM.format("engine_supervisor"))
+        return _popen(program, os.environ, targets.engine_plan(spawn), streams, control)
+    with targets.open(spawn.launch, spawn.pid) as target:
+        plan = targets.plan(spawn, target)
+        return _popen(("-I", "-S", "-c", PROGRAM.format("supervisor")), {}, plan, streams, target.pidfd, control)
+
+
+def _popen(
+    program: tuple[str, ...], env: Mapping[str, str], plan: object, streams: tuple[int, int, int], *descriptors: int
+) -> subprocess.Popen[bytes]:
+    with os.fdopen(os.memfd_create("plan")) as file:
+        os.pwrite(file.fileno(), json.dumps(plan, default=bytes.hex).encode(), 0)
+        passed = (file.fileno(), *descriptors)
         stdin, stdout, stderr = streams
         package_dir = str(Path(mesos_actor.__file__).parents[1])
         return subprocess.Popen(
-            [sys.executable, "-I", "-S", "-X", "utf8", "-c", PROGRAM, package_dir, *map(str, passed)],
+            [sys.executable, "-X", "utf8", *program, package_dir, *map(str, passed)],
             stdin=stdin,
             stdout=stdout,
             stderr=stderr,
             pass_fds=passed,
             cwd="/",
-            env={},
+            env=env,
             start_new_session=True,
         )
 

@@ -11,15 +11,18 @@ from typing import Any, NamedTuple
 from mesos_actor.isolation.cgroups.cgroup import is_cgroup_of
 from mesos_actor.isolation.cgroups.host import cgroup_of
 from mesos_actor.isolation.confinement.namespaces import KINDS
+from mesos_actor.isolation.docker import spec
 from mesos_actor.isolation.launcher.process_tree import children_of, marker_of
 from mesos_actor.isolation.pipeline.command import CommandError, argv_of, directory_of, environment_of, owner_of
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContext, ExecContexts
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
 from mesos_actor.isolation.pipeline.rlimits import limits_of
+from mesos_actor.protocol import environment
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import (
     SpawnExec,
 )
+from mesos_actor.protocol.validation.container import DOCKER
 from mesos_actor.transport.descriptors import inherited
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}
@@ -49,6 +52,24 @@ class Targets:
     def sandbox(self, launch: LaunchContainer) -> str:
         """Return the path of the container's sandbox on the host."""
         return sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
+
+    def engine_name(self, launch: LaunchContainer) -> str:
+        """Return the container's name in Docker Engine; empty if it does not run there."""
+        if launch.command.container is None or launch.command.container.type != DOCKER:
+            return ""
+        return spec.engine_name(spec.agent_key(str(self._work_dir)), launch.container_id)
+
+    def engine_plan(self, spawn: SpawnExec) -> dict[str, Any]:
+        """Return the plan of engine_supervisor.py. Raises CommandError."""
+        command = spawn.launch.command
+        env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}
+        env |= {environment.EXECUTOR_KEY: "", environment.EXECUTOR_TOKEN: ""}  # the engine would pass them on
+        return {
+            "name": self.engine_name(spawn.launch),
+            "argv": argv_of(command),
+            "env": [f"{name}={value}" for name, value in env.items()],
+            "terminal": spawn.terminal is not None,
+        }
 
     @contextlib.contextmanager
     def open(self, launch: LaunchContainer, pid: int) -> Iterator[Target]:

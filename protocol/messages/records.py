@@ -76,6 +76,8 @@ class ExecutorRecord(Record, frozen=True):
     container_id: ContainerId
     boot_id: str = ""
     """The host's boot id at the launch."""
+    driver: str = ""
+    """The libprocess pid of its native driver, once that has registered."""
 
 
 class StreamRecord(Record, frozen=True):

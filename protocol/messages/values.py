@@ -59,6 +59,10 @@ class Volume(Value, frozen=True):
     container_path: str
     """Absolute, in the container's own root."""
     read_only: bool = False
+    name: Text = ""
+    """An existing volume of Docker Engine, in place of `host_path`, which is then empty. (Mesos: DOCKER_VOLUME)"""
+    driver: Text = ""
+    """The driver that the named volume must have; empty: any."""
 
 
 class PortMapping(Value, frozen=True):

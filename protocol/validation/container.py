@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import ContainerSpec, Volume
 from mesos_actor.protocol.resources.text import shown
@@ -12,6 +14,7 @@ DOCKER, LINUX = "docker", "linux"
 TYPES = ("", DOCKER, LINUX)
 PULLS = ("missing", "always", "never")
 MAX_VOLUMES = 1_000
+VOLUME_NAME = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}"
 MAX_PATH_BYTES = 4_095
 """PATH_MAX without its NUL."""
 MAX_IMAGE_CHARS = 5_000
@@ -49,6 +52,8 @@ def container_error(spec: ContainerSpec) -> str | None:
         return f"{len(spec.volumes)} 'volumes'; at most {MAX_VOLUMES} are accepted"
     seen: set[str] = set()
     for volume in spec.volumes:
+        if (volume.name or volume.driver) and (spec.type != DOCKER or volume.host_path):
+            return f"volume: the named volume {shown(volume.name)} needs 'type' 'docker' and no 'host_path'"
         if problem := _volume_error(volume):
             return problem
         where = _plain(volume.container_path)
@@ -59,7 +64,10 @@ def container_error(spec: ContainerSpec) -> str | None:
 
 
 def _volume_error(volume: Volume) -> str | None:
-    for field, path in (("host_path", volume.host_path), ("container_path", volume.container_path)):
+    if volume.name and not re.fullmatch(VOLUME_NAME, volume.name):
+        return f"volume: 'name' {shown(volume.name)} is no name of a Docker volume; use letters, digits and _ . -"
+    source = () if volume.name else (("host_path", volume.host_path),)
+    for field, path in (*source, ("container_path", volume.container_path)):
         if len(path) > MAX_PATH_BYTES or len(path.encode("utf-8", "surrogatepass")) > MAX_PATH_BYTES:
             return f"volume: '{field}' has more than {MAX_PATH_BYTES} bytes"
         if not path.startswith("/") or "\0" in path or ".." in path.split("/"):

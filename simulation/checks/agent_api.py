@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.actors.gateway_parts.answers import READERS
 from mesos_actor.protocol.ids import Address, Principal, node_of
+from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import OpenAttachment, SendSignal, SpawnExec
 from mesos_actor.protocol.messages.http import HttpRequest, HttpResponse
 from mesos_actor.protocol.ownership import TRUSTED
@@ -65,4 +66,23 @@ class ExecStaysWithinTask(ClusterInvariant):
             self.fail(f"a session runs as {session}, and its task as {task}")
 
 
-AGENT_API: tuple[type[ClusterInvariant], ...] = (ExecutorsSpeakForThemselves, ExecStaysWithinTask)
+class VolumesAreGranted(ClusterInvariant):
+    """A container gets a named Docker volume only if its agent grants the volume to the framework's principal."""
+
+    name = "volumes-are-granted"
+    looks_at = (LaunchContainer,)
+
+    def look(self, event: Event) -> None:
+        launch = event.message
+        if not isinstance(launch, LaunchContainer) or launch.command.container is None or event.sender != "/agent":
+            return
+        agent = self.agent_on(event.host)
+        if agent is None or not agent.up or launch.framework_id not in agent.actor.workload.frameworks:
+            return
+        principal = agent.actor.workload.frameworks[launch.framework_id].info.principal
+        for volume in launch.command.container.volumes:
+            if volume.name and f"{principal}={volume.name}" not in agent.actor.settings.docker_volumes:
+                self.fail(f"{event.host} mounts the volume {volume.name!r} for {principal!r}")
+
+
+AGENT_API: tuple[type[ClusterInvariant], ...] = (ExecutorsSpeakForThemselves, ExecStaysWithinTask, VolumesAreGranted)

@@ -17,12 +17,14 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Location
 from mesos_actor.simulation.cluster.executors import SimExecutors
 from mesos_actor.simulation.cluster.http_executor import PROGRAM, HttpExecutor
+from mesos_actor.simulation.cluster.native_executor import PROGRAM as NATIVE_PROGRAM
+from mesos_actor.simulation.cluster.native_executor import NativeExecutor
 from mesos_actor.simulation.world.containers import Fate, Run, Survivors
 from mesos_actor.simulation.world.disk_space import FakeDisk
 from mesos_actor.simulation.world.exec_sessions import FakeExec
 from mesos_actor.simulation.world.faults import ISOLATION
 from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.http import FakeFiles, FakeHostLoad, FakeHttp
+from mesos_actor.simulation.world.http import FakeFiles, FakeHostLoad, FakeHttp, FakeLibprocess
 from mesos_actor.simulation.world.launcher import StoppableContainerizer
 from mesos_actor.simulation.world.sandboxes import FakeSandbox
 from mesos_actor.simulation.world.world import World
@@ -66,6 +68,7 @@ class SimAgent:
         if settings.http_endpoint:
             self.host.add_port("http", FakeHttp)
             self.host.add_port("host", FakeHostLoad)
+            self.host.add_port("libprocess", lambda: FakeLibprocess(self.http))
             self.host.add_port("files", lambda: FakeFiles(self.survivors))
             self.host.spawn("agent", lambda: HttpAgent(self._in_this_boot(settings), "/work"), durable=True)
         else:
@@ -149,9 +152,10 @@ class SimAgent:
         """Start the process of an executor declared with `add_executor`. Other executors send nothing."""
         executor_id = launch.env[environment.EXECUTOR_ID]
         self.executor_principals[f"executor:{launch.container_id}"] = (launch.framework_id, executor_id)
-        if launch.command.argv == (PROGRAM,):
+        if launch.command.argv in ((PROGRAM,), (NATIVE_PROGRAM,)):
+            kind = HttpExecutor if launch.command.argv == (PROGRAM,) else NativeExecutor
             schedule, launched = self.host.kernel.schedule, self._executors.launched
-            self.http_executors[launch.container_id] = HttpExecutor(launch, schedule, self.http, launched)
+            self.http_executors[launch.container_id] = kind(launch, schedule, self.http, launched)
         elif executor_id in self._executors.makers:
             name, container_id = f"{self.name}-executor{self._executors_begun}", launch.container_id
             self._executors_begun += 1

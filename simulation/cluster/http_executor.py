@@ -39,7 +39,7 @@ class HttpExecutor:
         self._connection: tuple[FakeHttp, Exchange] | None = None
         self._steps_left: dict[str, int] = {}
         self._unacknowledged_tasks: dict[str, Json] = {}
-        self._unacknowledged_updates: dict[str, Json] = {}
+        self._unacknowledged_updates: dict[str | bytes, Json] = {}
         self._numbers = itertools.count()
         schedule.after(STEP_US, self._step)
 
@@ -58,7 +58,14 @@ class HttpExecutor:
         if not self.is_running:
             return
         self._schedule.after(STEP_US, self._step)
-        server = self._server()
+        self._receive(self._server())
+        for task_id in list(self._steps_left):
+            self._steps_left[task_id] -= 1
+            if not self._steps_left[task_id]:
+                del self._steps_left[task_id]
+                self._update(task_id, "TASK_FINISHED")
+
+    def _receive(self, server: FakeHttp | None) -> None:
         if self._connection is not None and self._connection[0] is server and self._connection[1].is_open:
             for event in self._connection[1].take_records():
                 self._on_event(event["type"], event.get(event["type"].lower(), {}))
@@ -68,11 +75,6 @@ class HttpExecutor:
                 "unacknowledged_updates": list(self._unacknowledged_updates.values()),
             }
             self._connection = None if server is None else (server, self._call(server, "SUBSCRIBE", subscribe))
-        for task_id in list(self._steps_left):
-            self._steps_left[task_id] -= 1
-            if not self._steps_left[task_id]:
-                del self._steps_left[task_id]
-                self._update(task_id, "TASK_FINISHED")
 
     def _on_event(self, kind: str, event: Json) -> None:
         if kind == "LAUNCH":
@@ -93,11 +95,13 @@ class HttpExecutor:
         if self._connection is not None:
             self._call(self._connection[0], "UPDATE", update)
 
-    def _call(self, server: FakeHttp, kind: str, payload: Json) -> Exchange:
+    def _ids(self) -> Json:
         launch = self._launch
-        ids = {
+        return {
             "framework_id": {"value": launch.framework_id},
             "executor_id": {"value": launch.env[environment.EXECUTOR_ID]},
         }
-        call = {**ids, "type": kind, kind.lower(): payload}
-        return server.post("/api/v1/executor", call, f"executor:{launch.container_id}")
+
+    def _call(self, server: FakeHttp, kind: str, payload: Json) -> Exchange:
+        call = {**self._ids(), "type": kind, kind.lower(): payload}
+        return server.post("/api/v1/executor", call, f"executor:{self._launch.container_id}")

@@ -1,10 +1,10 @@
-"""The simulated ports of an agent that serves HTTP: `http`, `host` and `files`."""
+"""The simulated ports of an agent that serves HTTP: `http`, `host`, `files` and `libprocess`."""
 
 from __future__ import annotations
 
 import itertools
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -21,7 +21,7 @@ from mesos_actor.protocol.messages.agent_api import (
 )
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
-from mesos_actor.protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.http import ClosePeer, HttpChunks, HttpGone, HttpRequest, HttpResponse, PeerMessage
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.simulation.world.containers import Survivors
 
@@ -72,6 +72,8 @@ class FakeHttp(AnsweringPort):
 
     def __init__(self) -> None:
         self._open: dict[int, Exchange] = {}
+        self.to_peers: dict[str, list[PeerMessage]] = {}
+        """The unread messages on each connection to a native driver."""
         self._numbers = itertools.count(1)
 
     def request(self, request: HttpRequest) -> Exchange:
@@ -111,6 +113,21 @@ class FakeHttp(AnsweringPort):
             yield HttpDrained(exchange.number)
         if not exchange.is_open:
             self._open.pop(exchange.number, None)
+
+
+class FakeLibprocess(AnsweringPort):
+    """Queues the messages for native drivers in `to_peers` of the same process's `server`."""
+
+    def __init__(self, server: Callable[[], FakeHttp | None]) -> None:
+        self._server = server
+
+    def answers(self, message: Message) -> Iterable[Message]:
+        server = self._server()
+        if server is not None and isinstance(message, PeerMessage):
+            server.to_peers.setdefault(message.to, []).append(message)
+        elif server is not None and isinstance(message, ClosePeer):
+            server.to_peers.pop(message.peer, None)
+        return ()
 
 
 class FakeHostLoad(AnsweringPort):

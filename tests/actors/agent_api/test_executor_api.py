@@ -24,9 +24,11 @@ def status(task_id: str, state: str, **more: Any) -> dict[str, Any]:
     return {"task_id": {"value": task_id}, "state": state, "source": "SOURCE_EXECUTOR", "uuid": name, **more}
 
 
-def run_with_faults(seed: int) -> Scene:
+def run_with_faults(seed: int, program: str = "http-executor") -> Scene:
     """Break the stream or crash the agent after random events, so that faults also fall between call and sync."""
-    scene, rng = Scene(*(on_executor(f"t{n}", "e", "http-executor") for n in range(3)), seed=seed), random.Random(seed)
+    scene, rng = Scene(*(on_executor(f"t{n}", "e", program) for n in range(3)), seed=seed), random.Random(seed)
+    if program == "native-executor":  # its driver gives up if the first registration fails
+        scene.sim.until(lambda: bool(scene.http.to_peers))
     for _ in range(6):
         events = iter(range(rng.randrange(1, 16)))
         scene.sim.until(functools.partial(lambda left: next(left, None) is None, events))
@@ -41,9 +43,10 @@ def run_with_faults(seed: int) -> Scene:
     return scene
 
 
+@pytest.mark.parametrize("program", ["http-executor", "native-executor"])
 @pytest.mark.parametrize("seed", range(10))
-def test_tasks_run_once_and_finish_despite_crashes_and_disconnections(seed: int) -> None:
-    scene = run_with_faults(seed)
+def test_tasks_run_once_and_finish_despite_crashes_and_disconnections(seed: int, program: str) -> None:
+    scene = run_with_faults(seed, program)
 
     finished = {one.task_id for one in scene.owner.statuses if one.state is TaskState.FINISHED}
     assert sorted(finished) == [task_id for _, task_id in scene.sim.launched] == ["t0", "t1", "t2"]

@@ -134,7 +134,22 @@ def test_planted_bug_ownership_is_not_checked(
 
 def test_a_session_that_would_be_less_confined_than_its_task_is_refused() -> None:
     assert launch(Scene(sleeper("t", user="nobody")), user="root").status == 400
-    assert launch(Scene(sleeper("t", container=ContainerSpec(image="i", type="docker")))).status == 501
+
+
+def test_a_task_in_docker_engine_has_sessions_but_no_nested_containers() -> None:
+    scene = Scene(sleeper("t", container=ContainerSpec(image="i", type="docker")))
+
+    assert launch(scene).status == 200
+    assert scene.call("LAUNCH_NESTED_CONTAINER", container_id=child(scene, "n"), command={"value": "cat"}).status == 501
+
+
+def test_the_waiting_requests_of_one_principal_do_not_keep_another_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.actors.agent_api.nested_containers.MAX_WAITERS", 1)
+    scene = Scene(sleeper("t"))
+
+    waits = [scene.call("WAIT_CONTAINER", one, container_id=top(scene)) for one in ("alice", "alice", "cluster")]
+
+    assert [one.status for one in waits] == [0, 503, 0]
 
 
 def test_zeromq_sessions_are_bounded_start_once_and_end_with_their_lease() -> None:

@@ -104,6 +104,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "cgroup_root": "/sys/fs/cgroup/mine/",
         "containerizers": "docker, mine",
         "volume_roots": "/srv/data, /scratch",
+        "docker_volumes": "airflow=dags, airflow=logs",
         "confine_all": "true",
         "container_subnet": "10.200.0.0/20",
         "log_json": "on",

@@ -70,6 +70,10 @@ class PretendedEngine:
         self._reach()
         return "0"
 
+    def volume_driver(self, name: str) -> str:
+        self._reach()
+        return "local" if name == "dags" else ""
+
     def has_image(self, name: str) -> bool:
         self._reach()
         return name in self.images

@@ -337,6 +337,18 @@ def test_volume_is_given_with_its_links_resolved(
         assert text in bench.expect(ContainerFailed, name).text
 
 
+def test_a_named_volume_must_exist_with_its_driver(
+    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
+) -> None:
+    for container, name, driver in ((A, "dags", "local"), ("missing", "logs", ""), ("other", "dags", "nfs")):
+        spec = ContainerSpec("app", "docker", (Volume("", "/d", name=name, driver=driver),))
+        bench.send(make_launch(container, Command(("true",), container=spec)))
+        bench.expect(ContainerExited if container == A else ContainerFailed, container)
+
+    mount = {"Type": "volume", "Source": "dags", "Target": "/d", "ReadOnly": False}
+    assert only(engine).parameters["HostConfig"]["Mounts"][1] == mount
+
+
 def test_engine_that_is_away_fails_launches_and_is_asked_again(
     bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
 ) -> None:

@@ -1,0 +1,179 @@
+"""Native executors: programs that use `MesosExecutorDriver` of C++, Java or Python 2, such as Aurora's and Spark's.
+
+A driver posts libprocess messages to the agent, and receives messages on a port of its own. It never reconnects by
+itself, so the agent persists the driver's address and sends ReconnectExecutorMessage after a restart or a broken
+connection. Source: Mesos src/exec/exec.cpp, and src/slave/slave.cpp `registerExecutor` and `reregisterExecutor`.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+
+from msgspec.structs import replace
+
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_api.executor_api import ExecutorApi
+from mesos_actor.actors.agent_api.executor_events import events_of, status_of
+from mesos_actor.actors.agent_api.view import AgentView
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.workload import Executor
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.gateway_parts.answers import WrongMethod, answer
+from mesos_actor.actors.gateway_parts.operator_messages import framework_info
+from mesos_actor.actors.gateway_parts.translation import Json
+from mesos_actor.actors.gateway_parts.voices import LIBPROCESS, MAX_PORT
+from mesos_actor.protocol.ids import Address, ContainerId, TaskId
+from mesos_actor.protocol.mesos.codec import read_protobuf, write_protobuf
+from mesos_actor.protocol.mesos.errors import CallError
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ContainerExited
+from mesos_actor.protocol.messages.executors import ExecutorUpdate
+from mesos_actor.protocol.messages.http import ClosePeer, HttpRequest, PeerGone, PeerMessage
+from mesos_actor.protocol.messages.records import ExecutorRecord
+from mesos_actor.protocol.messages.scheduler import FromExecutor
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.senders import Sender
+
+RECEIVED = ("RegisterExecutor", "ReregisterExecutor", "StatusUpdate", "ExecutorToFramework")
+"""The types of a driver's messages, without `mesos.internal.` and `Message`."""
+PEER = re.compile(r"(executor[\w()-]{0,100})@[\w.:\[\]-]{1,255}:([0-9]{1,5})", re.ASCII)
+"""A driver's pid. Its name becomes the path of the agent's requests, so an executor must not choose it freely."""
+RECONNECT_TIMER = "reconnect-executor:"
+RECONNECT_US = 500_000
+"""Pause before each attempt to reconnect. Attempts end with the executor's registration timeout."""
+CONNECTED = Address("/libprocess:driver")
+"""The `address` of a connected executor, whose messages go through its `channel`."""
+
+
+class NativeExecutors:
+    """Serves native executor drivers. Callers are authenticated as in `api`."""
+
+    def __init__(self, view: AgentView, executors: Executors, api: ExecutorApi) -> None:
+        self._view = view
+        self._executors = executors
+        self._api = api
+        self._peers: dict[ContainerId, str] = {}
+
+    def recover(self, ctx: Context) -> None:
+        """Schedule a reconnection with the driver of each recovered executor."""
+        for record in ctx.recovered.values():
+            if isinstance(record, ExecutorRecord) and record.driver:
+                self._peers[record.container_id] = record.driver
+                ctx.set_timer(RECONNECT_TIMER + record.container_id, RECONNECT_US)
+
+    def on_request(self, kind: str, ctx: Context, request: HttpRequest) -> None:
+        """Carry out a message of type `kind`, one of RECEIVED. Raises CallError."""
+        if request.method != "POST":
+            raise WrongMethod(request.method, "POST")
+        self._api.check_identified(request)
+        sent = read_protobuf(f"mesos.internal.{kind}Message", request.body)
+        sent = sent.get("update", sent)
+        try:
+            self._carry_out(ctx, kind, request, sent)
+        except CallError as error:
+            ctx.warn("executor_call_refused", kind=kind, text=f"{error!s:.500}")  # a driver discards responses
+            raise
+        answer(ctx, request, 202)
+
+    def _carry_out(self, ctx: Context, kind: str, request: HttpRequest, sent: Json) -> None:
+        executor = self._api.caller(request, {"executor_id": {"value": ""}} | sent)
+        framework_id, executor_id = executor.framework_id, executor.info.executor_id
+        if kind in ("RegisterExecutor", "ReregisterExecutor"):
+            self._register(ctx, executor, _peer_of(request), sent, is_first=kind == "RegisterExecutor")
+        elif executor.address != CONNECTED:
+            # The driver repeats its updates, in order, when it registers again.
+            raise CallError(403, "Executor is not subscribed")
+        elif kind == "StatusUpdate":
+            self._executors.on_update(ctx, executor, ExecutorUpdate(framework_id, executor_id, _status(sent, executor)))
+        else:
+            message = FromExecutor(framework_id, self._view.agent_id, executor_id, sent["data"])
+            self._executors.on_from_executor(ctx, executor, message)
+
+    def _register(self, ctx: Context, executor: Executor, peer: str, sent: Json, is_first: bool) -> None:
+        updates = [_status(one, executor) for one in sent.get("updates", ())]
+        tasks = [TaskId(one["task_id"]["value"]) for one in sent.get("tasks", ())]
+        if self._peers.get(executor.container_id) != peer:
+            if executor.container_id in self._peers or peer in self._peers.values():
+                raise CallError(409, f"Driver '{peer}' serves another executor, or this executor has another driver")
+            self._peers[executor.container_id] = peer
+            ctx.persist(executor.record_key, replace(executor.record(self._view.settings.boot_id), driver=peer))
+        if executor.stopping:
+            self._post(ctx, peer, "ShutdownExecutor", {})
+            return
+        if executor.address == CONNECTED:
+            tasks = list(executor.runs)  # a repeat does not list the tasks that are on their way to the driver
+        executor.address, executor.channel = CONNECTED, functools.partial(self._send, executor, peer, is_first)
+        self._executors.connect(ctx, executor, tasks, updates)
+
+    def _send(self, executor: Executor, peer: str, is_first: bool, ctx: Context, message: Message) -> None:
+        agent, framework_id = self._view.agent_info(), executor.framework_id
+        framework = {"framework_id": {"value": framework_id}}
+        ids = framework | {"agent_id": agent["id"]}
+        for event in events_of(message, executor, agent):
+            payload = event.get(event["type"].lower(), {})
+            match event["type"]:
+                case "SUBSCRIBED" if is_first:
+                    del payload["container_id"]
+                    self._post(ctx, peer, "ExecutorRegistered", payload | ids)
+                case "SUBSCRIBED":
+                    self._post(ctx, peer, "ExecutorReregistered", {"agent_id": agent["id"], "agent_info": agent})
+                case "LAUNCH":
+                    info = framework_info(framework_id, self._view.workload.frameworks[framework_id].info)
+                    # Drivers before Mesos 0.24 require `pid`, and ignore its value.
+                    self._post(ctx, peer, "RunTask", payload | framework | {"framework": info, "pid": ""})
+                case "KILL":
+                    self._post(ctx, peer, "KillTask", payload | framework)
+                case "ACKNOWLEDGED":
+                    self._post(ctx, peer, "StatusUpdateAcknowledgement", payload | ids)
+                case "MESSAGE":
+                    receiver = {"executor_id": {"value": executor.info.executor_id}}
+                    self._post(ctx, peer, "FrameworkToExecutor", payload | ids | receiver)
+                case "SHUTDOWN":
+                    self._post(ctx, peer, "ShutdownExecutor", {})
+                case other:
+                    ctx.warn("event_not_for_native_driver", type=other, executor=executor.info.executor_id)
+
+    def _post(self, ctx: Context, peer: str, kind: str, body: Json) -> None:
+        name, sender = f"mesos.internal.{kind}Message", f"slave(1)@{self._view.settings.http_endpoint}"
+        ctx.send(LIBPROCESS, PeerMessage(peer, sender, name, write_protobuf(name, body)))
+
+    @handles(PeerGone, sender=Sender.PORT)
+    def on_peer_gone(self, ctx: Context, _sender: Address, gone: PeerGone) -> None:
+        """Disconnect the executor whose driver cannot be reached, and schedule a reconnection."""
+        for container_id in [one for one, peer in self._peers.items() if peer == gone.peer]:
+            executor = self._view.workload.containers.get(container_id)
+            if isinstance(executor, Executor) and executor.address == CONNECTED:
+                self._executors.disconnect(ctx, executor)
+            ctx.set_timer(RECONNECT_TIMER + container_id, RECONNECT_US)
+
+    @timer(RECONNECT_TIMER)
+    def on_reconnect_timer(self, ctx: Context, name: str) -> None:
+        container_id = ContainerId(name)
+        executor = self._view.workload.containers.get(container_id)
+        if not isinstance(executor, Executor):
+            self._peers.pop(container_id, None)
+        elif not executor.pid:  # the driver's answer could not be authenticated yet
+            ctx.set_timer(RECONNECT_TIMER + name, RECONNECT_US)
+        elif not executor.address:
+            body = {"agent_id": {"value": self._view.agent_id}}
+            self._post(ctx, self._peers[container_id], "ReconnectExecutor", body)
+
+    def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
+        """Close the connection to the container's driver, if it has one."""
+        if exited.container_id in self._peers:
+            ctx.send(LIBPROCESS, ClosePeer(self._peers.pop(exited.container_id)))
+
+
+def _peer_of(request: HttpRequest) -> str:
+    """Return the driver's pid at the address from which it connected, so that it cannot name another host."""
+    found = PEER.fullmatch(named := request.headers.get("libprocess-from", ""))
+    if found is None or not 0 < int(found[2]) <= MAX_PORT:
+        raise CallError(400, f"Libprocess-From: '{named}' is not executor(N)@HOST:PORT")
+    return f"{found[1]}@{request.peer}:{int(found[2])}"
+
+
+def _status(update: Json, executor: Executor) -> Status:
+    """Convert a mesos.internal.StatusUpdate. Older drivers set the uuid and the time only there, not in its status."""
+    outer = {"source": "SOURCE_EXECUTOR", "uuid": update.get("uuid", b""), "timestamp": update["timestamp"]}
+    return status_of(update["status"] | outer | {"executor_id": {"value": executor.info.executor_id}}, executor)

@@ -1,0 +1,133 @@
+"""The supervisor of an exec session in Docker Engine: a process that relays the session's streams to the engine.
+
+The engine starts the command with the container's confinement. Its API cannot signal such a command, so the supervisor
+signals the command's process group itself. The packets to and from the agent are those of supervisor.py.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import signal
+import socket
+import termios
+import threading
+import time
+import tty
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from mesos_actor.isolation.docker.engine import DockerEngine, EngineError
+from mesos_actor.isolation.launcher.process_tree import stat_of
+from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
+
+HEADER_BYTES = 8
+POLL_S = 0.05
+"""Interval at which the engine is asked whether the command has started or ended, and the window is measured."""
+
+
+def main(plan_file: int, agent: int) -> None:
+    """Run the session to its end."""
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)
+    with os.fdopen(plan_file) as file:
+        plan = json.load(file)
+    outcome: int | str
+    try:
+        outcome = _Session(DockerEngine(), plan).run(agent)
+    except (EngineError, OSError) as error:
+        outcome = f"the session in Docker Engine failed: {error!s:.1000}"
+    with contextlib.suppress(ConnectionError):  # the agent has closed the session
+        os.write(agent, json.dumps(outcome).encode())
+    os._exit(0)  # a thread may still hold the lock of the output, for which finalization would wait
+
+
+class _Session:
+    def __init__(self, engine: DockerEngine, plan: dict[str, Any]) -> None:
+        self._engine = engine
+        self._has_terminal: bool = plan["terminal"]
+        self._window = (0, 0)
+        self._pid = 0
+        container = engine.inspect(plan["name"])
+        self._engine_id = container.engine_id
+        if not self._is_in_container(container.pid) or not _may_signal(container.pid):
+            raise EngineError("refused", "the agent could not end the command; run it as root on the engine's host")
+        if self._has_terminal:
+            tty.setraw(0, termios.TCSANOW)  # the engine's terminal does the echoing and the line editing
+        started = engine.start_exec(self._engine_id, plan["argv"], plan["env"], self._has_terminal)
+        self._id, self._stream, self._output = started
+
+    def run(self, agent: int) -> int:
+        """Return the command's wait status, or that of SIGKILL if the agent closes the session first."""
+        output = threading.Thread(target=self._copy_output, daemon=True)
+        output.start()
+        self._pid, exit_code = self._engine.inspect_exec(self._id)
+        while not self._pid and exit_code is None:
+            time.sleep(POLL_S)
+            self._pid, exit_code = self._engine.inspect_exec(self._id)
+        try:
+            self._resize()
+            os.write(agent, b'""')
+            threading.Thread(target=self._copy_input, daemon=True).start()
+            while output.is_alive() or (exit_code := self._engine.inspect_exec(self._id)[1]) is None:
+                self._resize()
+                if select.select([agent], [], [], POLL_S)[0]:
+                    if not (number := os.read(agent, 1)):
+                        return signal.SIGKILL
+                    with contextlib.suppress(ProcessLookupError):
+                        if self._is_in_container(self._pid):
+                            os.killpg(self._pid, number[0])
+            return (exit_code & 0xFF) << 8
+        finally:
+            self._kill_session()
+
+    def _is_in_container(self, pid: int) -> bool:
+        try:
+            return self._engine_id in Path(f"/proc/{pid}/cgroup").read_text()
+        except OSError:
+            return False
+
+    def _kill_session(self) -> None:
+        """The engine makes the command a session leader, so the session id also finds a shell's jobs."""
+        for pid in (int(path.name) for path in Path("/proc").glob("[0-9]*")) if self._pid else ():
+            if (stat := stat_of(pid)) is not None and stat.session == self._pid and self._is_in_container(pid):
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(os.getpgid(pid), signal.SIGKILL)
+
+    def _resize(self) -> None:
+        with contextlib.suppress(termios.error, EngineError):  # the client or the command has gone
+            if self._has_terminal and (window := termios.tcgetwinsize(0)) != self._window:
+                self._window = window
+                self._engine.resize_exec(self._id, *window)
+
+    def _copy_input(self) -> None:
+        with contextlib.suppress(OSError):  # as in a shell pipeline, unread input is discarded
+            while data := os.read(0, CHUNK_BYTES):
+                self._stream.sendall(data)
+            self._stream.shutdown(socket.SHUT_WR)
+
+    def _frames(self) -> Iterator[tuple[int, bytes]]:
+        if self._has_terminal:
+            while data := self._output.read1(CHUNK_BYTES):
+                yield 1, data
+        else:
+            while header := self._output.read(HEADER_BYTES):
+                yield header[0], self._output.read(int.from_bytes(header[4:]))
+
+    def _copy_output(self) -> None:
+        with contextlib.suppress(OSError):  # the client has gone, or the command has exited with input unread
+            for stream, data in self._frames():
+                view = memoryview(data)
+                while view:
+                    view = view[os.write(1 if stream == 1 else 2, view) :]
+
+
+def _may_signal(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except PermissionError:
+        return False
+    return True

@@ -1,0 +1,60 @@
+"""Native executor drivers in the simulator. test_executor_api.py also runs them through crashes and disconnections."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.agent_api.native_executors import NativeExecutors
+from mesos_actor.protocol.mesos.codec import write_protobuf
+from mesos_actor.protocol.task_state import TaskState
+from tests.actors.agent_api.http_scene import Scene, on_executor
+
+DRIVER = "executor(1)@10.0.1.0:4711"
+
+
+def post(scene: Scene, kind: str, principal: str = "", name: str = "e", driver: str = DRIVER, **body: Any) -> int:
+    kind = f"mesos.internal.{kind}Message"
+    ids = {"framework_id": {"value": scene.framework_id}, "executor_id": {"value": name}}
+    fields = {"body": write_protobuf(kind, ids | body), "headers": {"libprocess-from": driver}, "peer": "10.0.1.0"}
+    return scene.get(f"/slave(1)/{kind}", principal or scene.principal_of(name), method="POST", **fields).status
+
+
+def received(scene: Scene) -> list[str]:
+    return [one.name.split(".")[2].removesuffix("Message") for one in scene.http.to_peers.pop(DRIVER, [])]
+
+
+def test_messages_pass_both_ways_and_a_repeated_registration_launches_nothing_twice() -> None:
+    scene = Scene(on_executor("t", "e"))
+    post(scene, "RegisterExecutor")
+    post(scene, "ReregisterExecutor")
+    post(scene, "ExecutorToFramework", agent_id={"value": "a"}, data=b"up")
+    post(scene, "FrameworkToExecutor", "alice", agent_id={"value": "a"}, data=b"down")
+
+    assert received(scene) == ["ExecutorRegistered", "RunTask", "ExecutorReregistered", "FrameworkToExecutor"]
+    assert scene.owner.received == [b"up"]
+
+
+def test_a_driver_cannot_take_another_executor_or_direct_the_agent_elsewhere() -> None:
+    scene = Scene(on_executor("t", "e"), on_executor("u", "other"))
+
+    assert post(scene, "RegisterExecutor", scene.principal_of("other")) == 403
+    assert post(scene, "RegisterExecutor", "cluster") == 503
+    assert post(scene, "RegisterExecutor", driver="executor/../teardown?@10.0.1.0:5050") == 400
+    assert post(scene, "RegisterExecutor", driver="executor(1)@10.9.9.9:4711") == 202
+    assert post(scene, "RegisterExecutor", name="other") == 409
+    assert list(scene.http.to_peers) == [DRIVER]
+
+
+@pytest.mark.parametrize("is_planted", [False, True])
+def test_a_restarted_agent_must_ask_its_drivers_to_reconnect(monkeypatch: pytest.MonkeyPatch, is_planted: bool) -> None:
+    if is_planted:
+        monkeypatch.setattr(NativeExecutors, "recover", lambda *_: None)
+    scene = Scene(on_executor("t", "e", "native-executor"))
+    scene.sim.run(1)
+    scene.agent.crash()
+    scene.agent.start()
+    scene.sim.run(10)
+
+    assert scene.owner.statuses[-1].state is (TaskState.GONE if is_planted else TaskState.FINISHED)

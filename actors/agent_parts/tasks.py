@@ -21,12 +21,14 @@ from mesos_actor.actors.agent_parts.launches import (
     with_mesos_environment,
 )
 from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import COMPLETION_TIMER, StatusUpdates
 from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Role, TaskId, id_error
 from mesos_actor.protocol.messages.agents import KillTaken, KillTask, RunTasks, ShutdownExecutor, ShutdownFramework
+from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
@@ -68,8 +70,11 @@ class Tasks:
         self._reports = reports
         self._executors = executors
         self._workload = workload
+        self.delays = ShutdownDelays(workload)
         #: Called with every exit of a container, possibly more than once.
         self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
+        #: Called when a command task with checks has started, or is found running after a restart.
+        self.check_listeners: list[Callable[[Context, TaskRun], None]] = []
 
     # -- accept -----------------------------------------------------------------------------------------------------
 
@@ -197,8 +202,13 @@ class Tasks:
     def running(self, ctx: Context, run: TaskRun) -> None:
         """Report RUNNING, unless it was already reported or the task is being killed."""
         if run.stream.state is TaskState.STAGING and run.kill_grace_ms is None:
+            if run.task.has_checks:
+                run.stream.checks = CheckState()
             self._reports.send_state(ctx, run, TaskState.RUNNING)
             self.limit(ctx, run)
+        if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
+            for listener in self.check_listeners:
+                listener(ctx, run)
 
     def limit(self, ctx: Context, run: TaskRun) -> None:
         """Start the task's `max_completion_ms` timer, or resume it after a restart."""
@@ -243,6 +253,7 @@ class Tasks:
         if run.stream.terminal:
             return
         run.killed_by = message.killed_by or run.killed_by
+        run.owes_delay &= message.grace_ms != 0
         grace_ms = message.grace_ms if message.grace_ms >= 0 else max(0, run.task.kill_grace_ms)
         if run.executor is not None:
             self._executors.kill(ctx, run.executor, run, grace_ms)
@@ -254,7 +265,8 @@ class Tasks:
         run.kill_grace_ms = grace_ms
         if run.stream.state is TaskState.RUNNING:
             self._reports.send_state(ctx, run, TaskState.KILLING)
-        ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
+        if not self.delays.postpone(ctx, run, grace_ms):
+            ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
 
     def kill_group(self, ctx: Context, framework_id: FrameworkId, group: str) -> None:
         """Kill the live tasks of a task group, because one of its tasks has failed or cannot start."""

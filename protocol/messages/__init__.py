@@ -12,8 +12,10 @@ from types import ModuleType
 from mesos_actor.protocol.messages import (
     agent_api,
     agents,
+    checks,
     clients,
     containers,
+    discovery,
     exec_sessions,
     executors,
     gateway,
@@ -34,6 +36,7 @@ _MODULES: tuple[ModuleType, ...] = (
     agents,
     executors,
     containers,
+    discovery,
     registry,
     raft,
     clients,
@@ -43,6 +46,7 @@ _MODULES: tuple[ModuleType, ...] = (
     http,
     gateway,
     agent_api,
+    checks,
     exec_sessions,
 )
 

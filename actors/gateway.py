@@ -15,7 +15,7 @@ from mesos_actor.actors.gateway_parts.admission import Admission
 from mesos_actor.actors.gateway_parts.endpoint_orders import EndpointOrders
 from mesos_actor.actors.gateway_parts.endpoints import Endpoints
 from mesos_actor.actors.gateway_parts.event_streams import EventStreams
-from mesos_actor.actors.gateway_parts.facts import Facts
+from mesos_actor.actors.gateway_parts.facts import MEASURE_TERM, Facts
 from mesos_actor.actors.gateway_parts.feed import Feed
 from mesos_actor.actors.gateway_parts.mirror import Mirror
 from mesos_actor.actors.gateway_parts.mirror_events import Event
@@ -118,5 +118,5 @@ class MasterGateway(Actor):
     @handles(Refused, sender=Sender.ASKED)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Pass the leader's refusal to the order or the watch that it concerns."""
-        if not self.orders.refused(ctx, message):
+        if message.operation_id != MEASURE_TERM and not self.orders.refused(ctx, message):
             self.feed.refused(ctx, sender, message)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
 from mesos_actor.actors.gateway_parts import metrics
 from mesos_actor.actors.gateway_parts.event_streams import MAX_STREAMS, EventStreams
 from mesos_actor.actors.gateway_parts.feed import Feed
@@ -12,10 +13,11 @@ from mesos_actor.actors.gateway_parts.mirror_events import Event
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredState
 from mesos_actor.actors.gateway_parts.mirrored_words import MESOS_VERSION
 from mesos_actor.actors.gateway_parts.translation import Json
-from mesos_actor.protocol.ids import Address, local, node_of
+from mesos_actor.protocol.ids import Address, OperationId, local, node_of
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
 from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.watching import MeasureTerm, TermMeasured
 from mesos_actor.protocol.senders import Sender
 
 HOST = local("host")
@@ -23,6 +25,10 @@ HOST = local("host")
 ANONYMOUS = "anonymous"
 MAX_QUESTIONS = 1_000
 """Limit on pending requests to HOST."""
+MEASURE_TERM = OperationId("measure-term")
+"""The id of every MeasureTerm, and the name of its timeout."""
+MEASURE_US = SECOND_US
+"""How long requests wait for the leader's own metrics, and for how long those are reused."""
 
 Tell = Callable[[Context, metrics.Metrics], None]
 
@@ -38,6 +44,10 @@ class Facts:
         self._hostname = hostname
         self._counts = metrics.Counts()
         self._asked: dict[int, Tell] = {}
+        #: The exchanges in `_asked` that wait for the leader.
+        self._waiting: list[int] = []
+        self._of_term: metrics.Metrics = {}
+        self._fresh_until_us = 0
 
     @property
     def state(self) -> MirroredState:
@@ -103,7 +113,29 @@ class Facts:
         if len(self._asked) >= MAX_QUESTIONS:
             raise CallError(503, "503 Service Unavailable.")
         self._asked[exchange] = tell
-        ctx.send(HOST, MeasureHost(exchange))
+        if ctx.now_us < self._fresh_until_us or not self.feed.leader:
+            ctx.send(HOST, MeasureHost(exchange))
+            return
+        if not self._waiting:
+            ctx.send(self.feed.leader, MeasureTerm(MEASURE_TERM))
+            ctx.set_timer(MEASURE_TERM, MEASURE_US)
+        self._waiting.append(exchange)
+
+    @handles(TermMeasured, sender=Sender.ASKED)
+    def on_term_measured(self, ctx: Context, sender: Address, message: TermMeasured) -> None:
+        if sender == self.feed.leader:
+            ctx.cancel_timer(MEASURE_TERM)
+            self._resume(ctx, dict(message.metrics))
+
+    @timer(MEASURE_TERM)
+    def on_leader_silent(self, ctx: Context, _rest: str) -> None:
+        """Answer without the leader's own metrics, as Mesos omits the metrics that time out."""
+        self._resume(ctx, {})
+
+    def _resume(self, ctx: Context, of_term: metrics.Metrics) -> None:
+        self._of_term, self._fresh_until_us = of_term, ctx.now_us + MEASURE_US
+        while self._waiting:
+            ctx.send(HOST, MeasureHost(self._waiting.pop()))
 
     @handles(HostLoad, sender=Sender.PORT)
     def on_host_load(self, ctx: Context, _sender: Address, message: HostLoad) -> None:
@@ -111,4 +143,5 @@ class Facts:
         if tell is not None:
             elected = bool(self.feed.leader) and node_of(self.feed.leader) == node_of(self._own)
             known = metrics.snapshot(self.state, self._counts, len(self._streams.open), elected, ctx.now_us)
-            tell(ctx, known | metrics.of_host(message))
+            of_term = self._of_term if self.feed.leader else {}
+            tell(ctx, dict(sorted((known | of_term | metrics.of_host(message)).items())))

@@ -19,6 +19,7 @@ from mesos_actor.actors.gateway_parts.mirror_events import (
 )
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredFramework, MirroredState
 from mesos_actor.actors.gateway_parts.mirrored_words import is_active, is_listed
+from mesos_actor.actors.metric_names import MESSAGE_METRICS
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.gateway import HostLoad
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
@@ -77,7 +78,7 @@ class Counts:
 
 
 def snapshot(state: MirroredState, counts: Counts, listeners: int, elected: bool, now_us: int) -> Metrics:
-    """Return the cluster's metrics, sorted by name. `listeners` is the number of event streams; `elected` is whether
+    """Return the cluster's metrics. `listeners` is the number of event streams; `elected` is whether
     this gateway's master leads."""
     found: Metrics = {"master/elected": float(elected), "master/operator_event_stream_subscribers": float(listeners)}
     if state.master is not None:
@@ -86,7 +87,7 @@ def snapshot(state: MirroredState, counts: Counts, listeners: int, elected: bool
     for framework in state.frameworks.values():
         if not framework.row.unregistered_us:
             found |= _framework(framework, counts)
-    return dict(sorted(found.items()))
+    return found
 
 
 def of_host(load: HostLoad) -> Metrics:
@@ -181,6 +182,8 @@ def _framework(framework: MirroredFramework, counts: Counts) -> Metrics:
 
 # -- for Prometheus ---------------------------------------------------------------------------------------------------
 
+PLAIN = ("system/", "registrar/", "allocator/mesos/allocation_run_ms")
+"""Prefixes of the metrics that become gauges of the same name."""
 Family = tuple[str, str, str, str, dict[str, str]]
 FAMILIES: Sequence[Family] = (
     ("mesos_master_elected", "gauge", "1 if the master of this host leads.", "", {"": "master/elected"}),
@@ -223,6 +226,14 @@ FAMILIES: Sequence[Family] = (
         "state",
         {("errored" if name == "error" else name): f"master/tasks_{name}" for name in ENDS},
     ),
+    (
+        "mesos_master_messages",
+        "counter",
+        "Messages that the leader received, by type.",
+        "type",
+        {name: f"master/messages_{name}" for name in MESSAGE_METRICS},
+    ),
+    ("mesos_master_allocation_runs", "counter", "Runs of the allocator.", "", {"": "allocator/mesos/allocation_runs"}),
 )
 """Prometheus families: name, type, help, label, and the Mesos metric of each label value. Names are
 mesos_exporter's."""
@@ -246,7 +257,7 @@ def exposition(
         lines += [f"# TYPE {family} gauge", f"# HELP {family} Free and used {name}; mem and disk in MiB."]
         have, used = metrics[f"{prefix}/{name}_total"], metrics[f"{prefix}/{name}_used"]
         lines += [f'{family}{{type="free"}} {have - used!r}', f'{family}{{type="used"}} {used!r}']
-    for name in filter(lambda name: name.startswith("system/"), metrics):
+    for name in filter(lambda name: name.startswith(PLAIN), metrics):
         family = "mesos_" + name.replace("/", "_")
         lines += [f"# TYPE {family} gauge", f"{family} {metrics[name]!r}"]
     return "\n".join([*lines, "# EOF"] if open_metrics else lines) + "\n"

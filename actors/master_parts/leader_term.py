@@ -28,6 +28,7 @@ from mesos_actor.actors.master_parts.replies import Replies
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tasks import Tasks
 from mesos_actor.actors.master_parts.term_facts import TermFacts
+from mesos_actor.actors.master_parts.term_metrics import TermMetrics
 from mesos_actor.actors.master_parts.term_tables import TermTables
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.errors import InternalError
@@ -51,6 +52,7 @@ PARTS = (
     Agents,
     Operators,
     Watchers,
+    TermMetrics,
     FrameworkRemovals,
     Frameworks,
 )
@@ -71,6 +73,7 @@ class LeaderTerm:
         self.facts = facts
         self.cluster = tables.cluster
         self.registry = RegistryClient(tables, deposed)
+        self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
         self.offers = Offers(tables, self.sessions)
@@ -139,6 +142,7 @@ class LeaderTerm:
         self._tell_watchers(ctx)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        self.metrics.received[type(message)] += 1
         self.composition.on_message(ctx, sender, message)
         self._tell_watchers(ctx)
 

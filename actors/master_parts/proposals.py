@@ -31,13 +31,23 @@ class Request(msgspec.Struct, frozen=True):
 class Operation:
     """One pending registry write."""
 
-    __slots__ = ("command", "deadline_us", "operation_id", "principal", "request_id", "requests", "subject")
+    __slots__ = (
+        "command",
+        "deadline_us",
+        "operation_id",
+        "principal",
+        "proposed_us",
+        "request_id",
+        "requests",
+        "subject",
+    )
 
     def __init__(self, subject: Hashable, operation_id: OperationId, command: Command, deadline_us: int) -> None:
         self.subject = subject
         self.operation_id = operation_id
         self.command = command
         self.deadline_us = deadline_us
+        self.proposed_us = 0
         self.request_id = ""
         """As in Propose."""
         self.principal = LOCAL

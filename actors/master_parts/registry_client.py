@@ -6,6 +6,7 @@ whichever part defines it (`after_commit` and `after_refusal` in composition.py)
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Hashable
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
@@ -39,6 +40,8 @@ REGISTRY = local("registry")
 COLLECT_INTERVAL_US = 3_600 * SECOND_US
 """How often old records are forgotten (Mesos: --registry_gc_interval, 15 min)."""
 DEFAULT_WEIGHT_MILLI = 1_000
+MAX_SAMPLES = 1_000
+"""The number of recent durations from which a metric's quantiles are computed, as in Mesos."""
 DEPOSED = "This master no longer leads: whether that was written is not known; ask the leader under the same id"
 
 
@@ -52,6 +55,7 @@ class RegistryClient:
         self.timers = tables.timers
         self.replies = tables.replies
         self.pending = Pending(tables.settings.max_pending_operations, tables.settings.proposal_deadline_ms * 1_000)
+        self.commit_times_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
         self.proposals = 0
         """The number of proposals so far, used in their ids."""
         self.steps: Composition
@@ -75,7 +79,7 @@ class RegistryClient:
                     text = f"{len(self.pending)} operations wait for the registry, the most that may; ask again"
                     self.replies.refuse(ctx, request.sender, request.message, "full", text)
                 return False
-            operation.request_id = request_id
+            operation.request_id, operation.proposed_us = request_id, ctx.now_us
             self._send_proposal(ctx, operation)
             self.timers.arm(ctx, "proposals", self.pending.deadline_us)
         if request is not None:
@@ -99,6 +103,7 @@ class RegistryClient:
                 self.cluster.removed.pop(FrameworkId(name), None)
         operation = self.pending.close(message.operation_id)
         if operation is not None:
+            self.commit_times_ms.append((ctx.now_us - operation.proposed_us) / 1_000)
             self.steps.commits[type(operation.command)](ctx, operation, message)
 
     @handles(ProposalRefused, sender=Sender.PORT)

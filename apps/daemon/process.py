@@ -261,12 +261,14 @@ class Daemon:
         from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
         from mesos_actor.actors.master import Master
         from mesos_actor.apps.daemon.memory import return_long_blocks
+        from mesos_actor.apps.daemon.timed_allocator import TimedAllocator
 
         return_long_blocks()
         settings = self.config.master
 
         def master() -> Master:
-            return Master(settings, lambda: DrfAllocator(settings.max_outstanding_share_permille))
+            allocator = TimedAllocator if self.config.http else DrfAllocator
+            return Master(settings, lambda: allocator(settings.max_outstanding_share_permille))
 
         runtime.add_port("registry", self._registry())
         runtime.spawn("master", master)

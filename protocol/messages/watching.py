@@ -183,3 +183,17 @@ class Changes(Message, frozen=True):
     no_executors: Many[tuple[Id[AgentId], Id[FrameworkId], Id[ExecutorId]]] = ()
     no_tasks: Many[int] = ()
     no_offers: Many[Id[OfferId]] = ()
+
+
+class MeasureTerm(Message, frozen=True):
+    """Requests the metrics that only the leader knows. Answer: TermMeasured."""
+
+    operation_id: Id[OperationId]
+
+
+class TermMeasured(Message, frozen=True):
+    """The leader's counters and timings since its election."""
+
+    operation_id: Id[OperationId]
+    metrics: Many[tuple[Text, float]] = ()
+    """Mesos' name of each metric, and its value."""

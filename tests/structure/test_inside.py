@@ -60,6 +60,7 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "exec_sessions/engine_supervisor._is_in_container": "a pid under /proc",
     "exec_sessions/target.open_network": "a process id in /proc",
     "exec_sessions/target.plan": "a cgroup that the kernel named; a sandbox that is entered with the task's rights",
     "exec_sessions/target._namespaces": "a number in /proc",

@@ -54,3 +54,25 @@ def test_prometheus_reads_them_in_both_its_formats() -> None:
     line = re.compile(r"# (TYPE \w+ (gauge|counter)|HELP \w+ .+|EOF)|\w+(\{\w+=\"\w+\"\})? [-+.\de]+")
     assert [one for one in (*plain.text.splitlines(), *new.text.splitlines()) if not line.fullmatch(one)] == []
     assert 'mesos_master_task_states_current{state="staging"} 1.0' in plain.text
+
+
+def test_the_leader_is_asked_for_its_counters_at_most_once_a_second() -> None:
+    cluster = Cluster()
+    framework, agent_id = cluster.world.run()
+    found = snapshot(cluster)
+    cluster.world.update(framework, agent_id, TaskState.RUNNING)
+
+    assert (found["master/messages_launch_tasks"], found["registrar/state_store_ms/count"]) == (1, 2)
+    assert snapshot(cluster)["master/messages_status_update"] == 0
+    cluster.advance(1_000)
+    assert 'mesos_master_messages_total{type="status_update"} 1.0' in cluster.ask("/metrics").text
+
+
+def test_a_silent_leader_delays_the_other_metrics_by_a_second() -> None:
+    cluster = Cluster()
+    cluster.leads = False
+    cluster.begin("/metrics/snapshot")
+    cluster.advance(1_000)
+
+    (response,) = map(repr, cluster.to_http)
+    assert ("master/cpus_total" in response, "master/messages_" in response) == (True, False)

@@ -1,0 +1,27 @@
+"""The allocator of a master that serves metrics. It times its runs here, because actors may not read a clock."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections import deque
+
+from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
+from mesos_actor.actors.allocator.interface import Allocation
+from mesos_actor.actors.master_parts.registry_client import MAX_SAMPLES
+
+
+class TimedAllocator(DrfAllocator):
+    """Provides `runs` and `run_times_ms` for actors/master_parts/term_metrics.py."""
+
+    def __init__(self, max_outstanding_share_permille: int) -> None:
+        super().__init__(max_outstanding_share_permille)
+        self.runs = 0
+        self.run_times_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
+
+    def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
+        started_s = time.perf_counter()
+        allocations = super().allocate(now_us, rng)
+        self.runs += 1
+        self.run_times_ms.append(1_000 * (time.perf_counter() - started_s))
+        return allocations

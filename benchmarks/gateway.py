@@ -1,8 +1,8 @@
 """A master's HTTP gateway: task rate, time to the first offer, `/state` under load, and many streams at once.
 
-    python benchmarks/gateway.py [tasks] [offer] [state] [streams] [flood] [--small]
+    python benchmarks/gateway.py [tasks] [offer] [state] [streams] [idle] [flood] [--small]
 
-Without names all five run, in about two minutes. `--small` divides all sizes by 20, to check that the program works.
+Without names all six run, in about two minutes. `--small` divides all sizes by 20, to check that the program works.
 Every request carries a secret. `state` and `streams` use emulated agents.
 """
 
@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from control_plane import start_agents, stop_agents
-from local_cluster import LocalCluster, cpu_s, local_cluster, quiet
+from local_cluster import LocalCluster, cpu_s, local_cluster, memory_mib, quiet
 from tasks import Trues, throughput
 
 from mesos_actor.apps.gateway.credentials import create_secret
@@ -141,10 +141,14 @@ def round_trips_ms(masters: str, key_dir: str) -> list[float]:
 
 def read_state(gateway: Gateway) -> str:
     took_ms, size, until_s = [], 0, time.monotonic() + PHASE_S
+    used_ms = []
     while (started_s := time.monotonic()) < until_s:
+        before_s = cpu_s(gateway.pid)
         size = len(gateway.request("/state").read())
+        used_ms.append(1000 * (cpu_s(gateway.pid) - before_s))
         took_ms.append(1000 * (time.monotonic() - started_s))
         time.sleep(0.5)
+    print(f"  the gateway's CPU time during a read: {spread(used_ms)}")
     return f"/state, {size / 1e6:.1f} MB: {spread(took_ms)}, the first {took_ms[0]:.0f} ms (target 100 ms; Mesos 200)"
 
 
@@ -213,6 +217,18 @@ def streams(divisor: int) -> None:
         print(f"  the gateway's peak memory: {gateway.peak_mb():.0f} MB (target 150)")
 
 
+def idle(_divisor: int) -> None:
+    with local_cluster() as cluster:
+        cluster.add_agent("plain", "cpus:1;mem:256")
+        cluster.add_agent("http", "cpus:1;mem:256", "--http", "on", "--agent-http-port", "0")
+        time.sleep(2)
+        plain_mib, http_mib = (
+            memory_mib(cluster.pids[name]) + memory_mib(cluster.pids[f"{name}.launcher"]) for name in ("plain", "http")
+        )
+    print(f"an idle agent and its launcher: {http_mib:.1f} MiB PSS with HTTP, {plain_mib:.1f} MiB without")
+    print(f"  {http_mib / plain_mib:.2f} times as much (target 1.3)")
+
+
 def flood(divisor: int) -> None:
     def repeat(client: Gateway, path: str) -> list[float]:
         took_ms, until_s = [], time.monotonic() + PHASE_S / 4
@@ -230,7 +246,7 @@ def flood(divisor: int) -> None:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (tasks, offer, state, streams, flood)}
+    parts = {part.__name__: part for part in (tasks, offer, state, streams, idle, flood)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*")
     parser.add_argument("--small", action="store_true")

@@ -63,11 +63,11 @@ class LocalCluster(ClusterProcesses):
         """The number of the master at `tcp://host:port/master`."""
         return self.masters.split(",").index(address.removeprefix("tcp://").partition("/")[0])
 
-    def add_agent(self, name: str, resources: str) -> str:
+    def add_agent(self, name: str, resources: str, *more: str) -> str:
         """Start an agent; returns its `host:port`. Its launcher is in `pids` as `<name>.launcher`."""
         options = ["--as", "agent", "--masters", self.masters, "--resources", resources, "--hostname", name]
         options += ["--isolation", "process"]  # as in all earlier results; benchmarks/isolation.py compares both
-        where = self._start(name, *options)
+        where = self._start(name, *options, *more)
         deadline = time.monotonic() + START_LIMIT_S
         while not (launcher := self.launcher_pid(name)):
             if time.monotonic() > deadline:

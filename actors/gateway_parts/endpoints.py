@@ -69,12 +69,21 @@ class Endpoints:
 
     # -- the cluster --------------------------------------------------------------------------------------------------
 
+    def _census(self) -> dict[str, Any]:
+        census, agents = self._facts.state.census, self._facts.state.agents.values()
+        if not census:
+            census["listed"] = [agent for agent in agents if is_listed(agent.row)]
+            census["recovering"] = [agent for agent in agents if agent.row.state == RECOVERING]
+            census["active"] = sum(is_active(agent.row) for agent in agents)
+            census["unreachable"] = sum(agent.row.state == "unreachable" for agent in agents)
+        return census
+
     def _agents(self) -> list[MirroredAgent]:
-        return [agent for agent in self._facts.state.agents.values() if is_listed(agent.row)]
+        agents: list[MirroredAgent] = self._census()["listed"]
+        return agents
 
     def _recovered(self) -> list[Any]:
-        agents = self._facts.state.agents.values()
-        return [recovered_agent_json(agent) for agent in agents if agent.row.state == RECOVERING]
+        return list(map(recovered_agent_json, self._census()["recovering"]))
 
     def _known_frameworks(self, framework_id: str | None = None) -> tuple[list[MirroredFramework], ...]:
         """Return the current and the completed frameworks, filtered by `framework_id` if given."""
@@ -90,7 +99,7 @@ class Endpoints:
         self._json.offers.keep(self._facts.state.offers)
         agents, (frameworks, completed) = self._agents(), self._known_frameworks()
         master, version = self._facts.master(request.here), VERSION
-        active = sum(is_active(agent.row) for agent in agents)
+        active = self._census()["active"]
         about = version | {
             "start_time": self._facts.elected_s(),
             "elected_time": self._facts.elected_s(),
@@ -100,9 +109,7 @@ class Endpoints:
             "capabilities": [one["type"] for one in master["capabilities"] if one],
             "activated_slaves": float(active),
             "deactivated_slaves": float(len(agents) - active),
-            "unreachable_slaves": float(
-                sum(one.row.state == "unreachable" for one in self._facts.state.agents.values())
-            ),
+            "unreachable_slaves": float(self._census()["unreachable"]),
             "leader": master["pid"],
             "leader_info": {name: master[name] for name in ("id", "pid", "port", "hostname")},
             "flags": self._facts.flags(request),

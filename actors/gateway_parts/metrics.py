@@ -5,7 +5,7 @@ Values are computed from the mirror. Metrics that this cluster does not measure 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 from mesos_actor.actors.actor import SECOND_US
@@ -39,7 +39,7 @@ class Counts:
     def __init__(self) -> None:
         self.ends: Counter[str] = Counter()
         """Number of tasks by terminal state."""
-        self.ends_of: dict[FrameworkId, Counter[str]] = {}
+        self.ends_of: dict[FrameworkId, Counter[str]] = defaultdict(Counter)
         """Number of tasks by terminal state, for each current framework."""
         self.added = self.unreachable = self.gone = 0
         """Numbers of agents that registered, became unreachable, and were marked gone."""
@@ -61,8 +61,8 @@ class Counts:
                     self._begin(state)
 
     def _end(self, framework_id: FrameworkId, state: str) -> None:
-        self.ends[state.lower()] += 1
-        self.ends_of.setdefault(framework_id, Counter())[state.lower()] += 1
+        self.ends[name := state.lower()] += 1
+        self.ends_of[framework_id][name] += 1
 
     def _begin(self, state: MirroredState) -> None:
         """Reset the counters from the completed tasks of a rebuilt mirror."""

@@ -89,7 +89,7 @@ def _apply(state: MirroredState, changes: Changes) -> list[Event]:
     for framework_id in changes.no_frameworks:
         state.drop_framework(framework_id)
     for agent_id in changes.no_agents:
-        state.agents.pop(agent_id, None)
+        state.drop_agent(agent_id)
     return [*events, *returned, *removed]
 
 

@@ -106,10 +106,17 @@ class MirroredState:
         self.offers: dict[OfferId, OfferRow] = {}
         self.weights: dict[Role, int] = {}
         """Role weights set by an operator, in thousandths."""
+        self.census: dict[str, Any] = {}
+        """Cache of values derived from the rows of all agents, cleared when one of those changes."""
 
     # -- for the mirror alone
 
+    def drop_agent(self, agent_id: AgentId) -> None:
+        self.census.clear()
+        self.agents.pop(agent_id, None)
+
     def put_agent(self, row: AgentRow) -> None:
+        self.census.clear()
         known = self.agents.get(row.agent_id)
         if known is None:
             self.agents[row.agent_id] = MirroredAgent(row)

@@ -65,7 +65,7 @@ def dispatch(ctx: Context, routes: Mapping[str, Route], request: HttpRequest, pr
 
 def query_of(request: HttpRequest) -> dict[str, str]:
     """Return the request's query parameters."""
-    return dict(parse_qsl(request.query, keep_blank_values=True))
+    return dict(parse_qsl(request.query, keep_blank_values=True)) if request.query else {}
 
 
 def is_foreign(request: HttpRequest) -> bool:

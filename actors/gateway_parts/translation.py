@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any, NamedTuple
+
+import msgspec
 
 from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_of, check_status_json
 from mesos_actor.actors.gateway_parts.discovery import discovery_of
@@ -36,6 +39,8 @@ from mesos_actor.protocol.task_state import Reason, TaskState
 Json = dict[str, Any]
 
 MILLISECOND_NS = 1_000_000
+MAX_CACHED, MAX_CACHED_BYTES = 256, 2_048
+"""Limits on the entries of this module's caches, and on one cached list of resources."""
 MAX_LIMIT = 1e12
 """A limit of this many cpus or MiB counts as infinite."""
 ORDER = {"ports": 0, "cpus": 1, "mem": 2, "disk": 3}
@@ -120,6 +125,13 @@ def resources_json(resources: Resources, role: str, has: Capabilities) -> list[J
 
 def resources_of(entries: Iterable[Json]) -> Resources:
     """Convert mesos.v1.Resource messages of either reservation format. Raises InvalidInput with Mesos' text."""
+    packed = msgspec.msgpack.encode(list(entries))  # most tasks of a framework have equal resources
+    return (_resources_in if len(packed) <= MAX_CACHED_BYTES else _resources_in.__wrapped__)(packed)
+
+
+@lru_cache(MAX_CACHED)
+def _resources_in(packed: bytes) -> Resources:
+    entries: list[Json] = msgspec.msgpack.decode(packed)
     found = []
     for one in entries:
         value = one.get("scalar", {}).get("value", 1.0)
@@ -315,6 +327,7 @@ def state_name(state: TaskState, has: Capabilities) -> str:
     return f"TASK_{state}"
 
 
+@lru_cache(MAX_CACHED)
 def uuid_of(update_id: str) -> bytes:
     """An RFC 4122 UUID that is always the same for an update."""
     return _as_uuid(hashlib.blake2b(update_id.encode(), digest_size=16).digest())

@@ -109,7 +109,7 @@ class Credentials:
             return b""
         name += suffix
         try:
-            # Read for each request, so that a replaced or deleted secret is refused immediately.
+            # Read every time, so that a new connection cannot use a replaced or deleted secret.
             descriptor = os.open(f"{self._authorized}/{name}", os.O_RDONLY)
             try:
                 self._digests[name] = os.read(descriptor, MAX_DIGEST_BYTES).strip()

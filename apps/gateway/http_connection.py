@@ -29,6 +29,8 @@ MAX_BODY_BYTES = 16 << 20
 """Limit on one request body, after decompression. The body of an unauthenticated request is discarded."""
 MIN_GZIP_BYTES, GZIP_LEVEL = 1_024, 1
 """Shorter responses are not compressed (Mesos: GZIP_MINIMUM_BODY_LENGTH). 7 MB take about 50 ms at this level."""
+MAX_JOINED_BYTES = 256 << 10
+"""A longer body is written apart from its headers, which saves a copy."""
 MAX_WAITING = 1_000
 """Limit on queued pipelined requests; reading pauses at the limit."""
 MAX_WAITING_OF_STRANGER = 2
@@ -306,8 +308,14 @@ class HttpConnection(asyncio.Protocol):
         if self.transport.get_write_buffer_size() > MAX_UNREAD_BYTES:
             self.abort()  # the client pipelines requests and does not read
             return
-        # Without the view, asyncio makes one more copy of the part that it cannot send immediately.
-        self.transport.write(head if request.method == "HEAD" else memoryview(head + body))
+        if request.method == "HEAD":
+            self.transport.write(head)
+        elif len(body) <= MAX_JOINED_BYTES:
+            self.transport.write(head + body)
+        else:
+            self.transport.write(head)
+            # Without the view, asyncio makes one more copy of the part that it cannot send immediately.
+            self.transport.write(memoryview(body))
         self._owner.grown(self)
         self._answered(request)
 

@@ -44,6 +44,8 @@ class HttpServer:
         self._accounts = Accounts(self._count_closed)
         #: The headers of each connection's latest authenticated request.
         self._credentials: dict[HttpConnection, Mapping[str, str]] = {}
+        #: The latest Authorization header of each connection with its principal, valid until the next review.
+        self._verified_headers: dict[HttpConnection, tuple[str, Principal]] = {}
         #: Connections aborted since the last review, by principal and cause.
         self._aborted: Counter[tuple[Principal, str]] = Counter()
         self._next_review: asyncio.TimerHandle | None = None
@@ -129,9 +131,15 @@ class HttpServer:
     def closed(self, connection: HttpConnection) -> None:
         self._accounts.remove(connection)
         self._credentials.pop(connection, None)
+        self._verified_headers.pop(connection, None)
 
     def identify(self, connection: HttpConnection, request: Request) -> Principal:
-        principal = self._authenticate(request.headers, connection)
+        header = request.headers.get("authorization")
+        known, principal = self._verified_headers.get(connection, ("", Principal("")))
+        if not header or header != known:
+            principal = self._authenticate(request.headers, connection)
+            if header and principal:
+                self._verified_headers[connection] = (header, principal)
         if principal:
             self._accounts.assign(connection, principal)
         return principal
@@ -148,6 +156,7 @@ class HttpServer:
 
     def _review(self) -> None:
         """Abort connections whose credentials were revoked, and log all aborted connections."""
+        self._verified_headers.clear()
         for connection, headers in self._credentials.items():
             if connection in self._accounts.principals and not self._authenticate(headers, connection):
                 self._count_closed(self._accounts.principals[connection], "revoked")

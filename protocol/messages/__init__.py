@@ -16,9 +16,11 @@ from mesos_actor.protocol.messages import (
     clients,
     containers,
     discovery,
+    events,
     exec_sessions,
     executors,
     gateway,
+    hosts,
     http,
     raft,
     records,
@@ -48,6 +50,8 @@ _MODULES: tuple[ModuleType, ...] = (
     agent_api,
     checks,
     exec_sessions,
+    hosts,
+    events,
 )
 
 

@@ -98,8 +98,9 @@ def _signal_in_engine(container: str, request: SendSignal) -> ExecResult:
 
     try:
         with contextlib.closing(open_engine()) as engine:
+            engine_id = engine.inspect(container).engine_id
             if request.signal:  # an engine may take 0 for its default, SIGKILL
-                engine.kill(container, str(request.signal))
+                engine.kill(engine_id, str(request.signal))
     except EngineError as error:
         return ExecResult(request.operation_id, "", error=f"cannot send the signal: {error!s:.1000}")
     return ExecResult(request.operation_id, "")

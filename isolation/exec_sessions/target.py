@@ -55,12 +55,16 @@ class Targets:
 
     def engine_name(self, launch: LaunchContainer) -> str:
         """Return the container's name in Docker Engine; empty if it does not run there."""
-        if launch.command.container is None or launch.command.container.type != DOCKER:
+        container = launch.command.container
+        # Without cgroups, only the engine can run an image.
+        if container is None or not (container.type == DOCKER or (container.image and not self._has_cgroups)):
             return ""
         return spec.engine_name(spec.agent_key(str(self._work_dir)), launch.container_id)
 
     def engine_plan(self, spawn: SpawnExec) -> dict[str, Any]:
         """Return the plan of engine_supervisor.py. Raises CommandError."""
+        if spawn.nested_id:
+            raise CommandError("the task runs in Docker Engine, which has no nested containers; use a session")
         command = spawn.launch.command
         env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}
         env |= {environment.EXECUTOR_KEY: "", environment.EXECUTOR_TOKEN: ""}  # the engine would pass them on
@@ -76,7 +80,7 @@ class Targets:
         """Yield the command of the container whose main process is `pid`. Raises MesosActorError or OSError."""
         context = ExecContexts(self._work_dir).read(launch.container_id)
         if launch.command.container is not None and not context.confine:
-            raise CommandError("the task's container was made by Docker Engine, a plug-in or an older agent")
+            raise CommandError("the task's container was made by a plug-in or an older agent")
         # Above the command are a terminal's relay, and the waiter and init of a pid namespace.
         for _ in range(launch.command.terminal + 2 * ("pid" in context.confine.get("namespaces", ()))):
             if not (children := children_of(pid)):

@@ -202,6 +202,7 @@ class Agent(Actor):
             tuple((framework.framework_id, framework.info) for framework in frameworks),
             conditions=self.conditions.all,
             ended_tasks=len(self.workload.ended),
+            reports=self.reports.sent_reports(),
             time_us=ctx.now_us,
         )
 
@@ -325,7 +326,7 @@ class Agent(Actor):
     @timer(GC_TIMER)
     def on_gc_timer(self, ctx: Context, _rest: str) -> None:
         """Collect old sandboxes, except those in use. The maximum age depends on disk usage."""
-        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, tuple(self.workload.containers)))
+        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, self.workload.sandboxes_in_use()))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

@@ -77,7 +77,7 @@ class NativeExecutors:
         answer(ctx, request, 202)
 
     def _carry_out(self, ctx: Context, kind: str, request: HttpRequest, sent: Json) -> None:
-        executor = self._api.caller(request, {"executor_id": {"value": ""}} | sent)
+        executor = self._api.caller(ctx, request, {"executor_id": {"value": ""}} | sent)
         framework_id, executor_id = executor.framework_id, executor.info.executor_id
         if kind in ("RegisterExecutor", "ReregisterExecutor"):
             self._register(ctx, executor, _peer_of(request), sent, is_first=kind == "RegisterExecutor")

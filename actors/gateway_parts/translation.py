@@ -24,6 +24,7 @@ from mesos_actor.protocol.messages.values import (
     ContainerSpec,
     ExecutorInfo,
     FrameworkInfo,
+    GroupVolume,
     Offer,
     PortMapping,
     Status,
@@ -72,13 +73,18 @@ class Capabilities(NamedTuple):
     reservation_refinement: bool = False
     partition_aware: bool = False
     task_killing_state: bool = False
+    region_aware: bool = False
 
 
 def capabilities_of(info: Json) -> Capabilities:
     """Return the capabilities in a mesos.v1.FrameworkInfo."""
     has = {one.get("type") for one in info.get("capabilities", ())}
     return Capabilities(
-        "MULTI_ROLE" in has, "RESERVATION_REFINEMENT" in has, "PARTITION_AWARE" in has, "TASK_KILLING_STATE" in has
+        "MULTI_ROLE" in has,
+        "RESERVATION_REFINEMENT" in has,
+        "PARTITION_AWARE" in has,
+        "TASK_KILLING_STATE" in has,
+        "REGION_AWARE" in has,
     )
 
 
@@ -214,6 +220,8 @@ def task_of(info: Json) -> Task:
         raise InvalidInput(problem)
     if info.get("max_completion_time", {}).get("nanoseconds", 0) < 0:
         raise InvalidInput("Task's `max_completion_time` must be non-negative")
+    if info.get("kill_policy", {}).get("grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("Task's 'kill_policy.grace_period' must be non-negative")
     grace = info.get("kill_policy", {}).get("grace_period")
     return Task(
         task_id=TaskId(info["task_id"]["value"]),
@@ -251,7 +259,9 @@ def duration_ms(duration: Json) -> int:
 def executor_of(info: Json) -> ExecutorInfo:
     """Convert a mesos.v1.ExecutorInfo. Raises InvalidInput."""
     if info.get("type", "CUSTOM") == "DEFAULT" or "command" not in info:
-        raise InvalidInput("The default executor is not part of this cluster yet; use a command, or an executor's own")
+        raise InvalidInput("An executor of LAUNCH needs a command; the default executor is for LAUNCH_GROUP")
+    if info.get("shutdown_grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("ExecutorInfo's 'shutdown_grace_period' must be non-negative")
     return ExecutorInfo(
         executor_id=ExecutorId(info["executor_id"]["value"]),
         command=command_of(info["command"], info.get("container")),
@@ -278,7 +288,15 @@ def command_of(info: Json, container: Json | None) -> Command:
         user=info.get("user", ""),
         container=None if container is None else container_of(container),
         terminal=container is not None and "tty_info" in container and container.get("type") != "DOCKER",
+        group_volumes=tuple(filter(None, map(_group_volume_of, (container or {}).get("volumes", ())))),
     )
+
+
+def _group_volume_of(info: Json) -> GroupVolume | None:
+    source = info.get("source", {}).get("sandbox_path", {})
+    if source.get("type") != "PARENT":
+        return None
+    return GroupVolume(source["path"], info["container_path"], info.get("mode") == "RO")
 
 
 def uri_of(info: Json) -> Uri:
@@ -286,7 +304,8 @@ def uri_of(info: Json) -> Uri:
         path=info["value"],
         output_file=info.get("output_file", ""),
         executable=info.get("executable", False),
-        extract=info.get("extract", True) and not info.get("executable", False),
+        cache=info.get("cache", False),
+        auto_extract=info.get("extract", True) and not info.get("executable", False),
     )
 
 
@@ -296,7 +315,7 @@ def volume_of(info: Json) -> Volume:
     if "host_path" in info:
         return Volume(info["host_path"], target, read_only)
     if (named := source.get("docker_volume")) is None:
-        raise InvalidInput(f"Volume at '{target}' has no 'host_path' and no 'docker_volume', the only sources known")
+        raise InvalidInput(f"Volume at '{target}' needs a 'host_path' or a PARENT sandbox path or a 'docker_volume'")
     if named.get("driver_options", {}).get("parameter"):
         raise InvalidInput(f"Volume at '{target}' has 'driver_options'; give them to `docker volume create` instead")
     return Volume("", target, read_only, name=named["name"], driver=named.get("driver", ""))
@@ -307,7 +326,7 @@ def container_of(info: Json) -> ContainerSpec | None:
     docker = info.get("type") == "DOCKER"
     own = info.get("docker", {}) if docker else info.get("mesos", {}).get("image", {}).get("docker", {})
     image = own.get("image" if docker else "name", "")
-    volumes = [volume_of(one) for one in info.get("volumes", ())]
+    volumes = [volume_of(one) for one in info.get("volumes", ()) if _group_volume_of(one) is None]
     if not (image or volumes):
         return None
     bridge = own.get("network") == "BRIDGE"
@@ -380,7 +399,7 @@ def status_json(status: Status, has: Capabilities) -> Json:
     if status.update_id:
         found["uuid"] = uuid_of(status.update_id)
     if status.update_id or status.executor_id:
-        found["executor_id"] = {"value": status.executor_id or status.task_id}
+        found["executor_id"] = {"value": status.executor_id or status.group_executor or status.task_id}
     if status.labels:
         found["labels"] = {"labels": [{"key": key, "value": value} for key, value in status.labels]}
     if status.container_id:

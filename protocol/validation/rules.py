@@ -35,7 +35,6 @@ from mesos_actor.protocol.messages.values import (
     FrameworkInfo,
     Task,
     TaskReport,
-    Uri,
 )
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import shown
@@ -47,6 +46,7 @@ from mesos_actor.protocol.validation.limits import executor_task_error, limits_e
 from mesos_actor.protocol.validation.network import published_error
 from mesos_actor.protocol.validation.output_limit import output_error
 from mesos_actor.protocol.validation.rlimits import rlimits_error
+from mesos_actor.protocol.validation.uris import uri_error
 
 MAX_DEMAND_PARTS = 10_000
 """Kinds, ranges and items of resources in all demands of a framework together."""
@@ -59,7 +59,6 @@ REPORTED_STATES = frozenset(TaskState) - {TaskState.UNREACHABLE, TaskState.UNKNO
 
 _ENCODER = msgspec.msgpack.Encoder()
 _PLAIN_ID = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,254}", re.ASCII).fullmatch
-_SHA256 = re.compile(r"[0-9a-f]{64}", re.ASCII).fullmatch
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,63}\$?", re.ASCII).fullmatch
 
 
@@ -104,6 +103,8 @@ def task_error(
             f"Task's 'labels' ({shown(next(iter(task.labels)))} ...) have {size} bytes together; at most"
             f" {MAX_LABELS_BYTES} are accepted: put long texts into 'data' or files"
         )
+    if not task.group and (task.sidecar or (task.command is not None and task.command.group_volumes)):
+        return "Task has 'sidecar' or 'group_volumes' set, but no 'group'; launch it in a task group"
     if task.has_checks and (problem := checks_error(task)):
         return problem
     if valid is None or task.resources != valid.resources or task.limits != valid.limits:
@@ -132,6 +133,8 @@ def executor_error(executor: ExecutorInfo) -> str | None:
     """Why this executor cannot run on any agent."""
     if problem := running_executor_error(executor):
         return problem
+    if executor.command.group_volumes:
+        return "Executor's command has 'group_volumes', which are for the tasks of a group; leave them out"
     if problem := limits_error(executor.limits, executor.resources):
         return f"Executor uses invalid limits: {problem}"
     if len(executor.data) + _command_bytes(executor.command) + carried_bytes(executor.command) > MAX_EXECUTOR_BYTES:
@@ -260,24 +263,6 @@ def _bytes_of(texts: Mapping[str, str]) -> int:
     return sum(len(part.encode("utf-8", "surrogatepass")) for pair in texts.items() for part in pair)
 
 
-def uri_error(uri: Uri) -> str | None:
-    """Why this cannot be fetched into a sandbox."""
-    for field, text in (("path", uri.path), ("output_file", uri.output_file)):
-        if len(text) > MAX_PATH_CHARS:
-            return f"'{field}' {shown(text)} has {len(text)} characters; no path has more than {MAX_PATH_CHARS}"
-    if uri.sha256 and not _SHA256(uri.sha256):
-        return f"'sha256' must be 64 hexadecimal digits in lower case, not {shown(uri.sha256)}"
-    path = uri.path.removeprefix("file://") if uri.data is None else f"/{uri.path}"
-    if not path.startswith("/") or "\0" in path:
-        return f"'path' must be an absolute path or a file:// URL, not {uri.path!r}"
-    name = uri.output_file
-    if name and (name.startswith("/") or "\0" in name or any(part in ("", ".", "..") for part in name.split("/"))):
-        return f"'output_file' must be a relative path inside the sandbox, not {name!r}"
-    if not name and path.rpartition("/")[2] in ("", ".", ".."):
-        return f"'path' {uri.path!r} names no file; set 'output_file'"
-    return None
-
-
 def _duration_error(what: str, value_ms: int) -> str:
     if value_ms < 0:
         return f"{what} must be non-negative, not {value_ms}"
@@ -400,12 +385,15 @@ def registration_error(message: RegisterAgent) -> str | None:
 def reports_error(tasks: Sequence[TaskReport], known: dict[FrameworkId, set[TaskId]]) -> str | None:
     """Why a registration's task reports are invalid. `known` holds the tasks reported so far; `tasks` are added to
     it."""
+    valid = None
     for task in tasks:
         named = known.setdefault(task.framework_id, set())
         if task.task_id in named:
             return f"Task '{task.task_id}' of framework {task.framework_id} is reported twice"
         named.add(task.task_id)
-        problem = id_error(task.task_id) or role_error(task.role) or task.resources.error()
+        problem = id_error(task.task_id)
+        if not problem and (task.role, task.resources) != valid:
+            problem, valid = role_error(task.role) or task.resources.error(), (task.role, task.resources)
         if problem:
             return f"Task '{task.task_id}' of framework {task.framework_id}: {problem}"
         if task.state not in REPORTED_STATES:

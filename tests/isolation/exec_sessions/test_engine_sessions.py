@@ -27,7 +27,8 @@ def test_a_session_has_the_tasks_user_and_leaves_nothing(tmp_path: Path, monkeyp
     monkeypatch.setattr(benches, "DEADLINE_S", 300.0)
     script = "trap 'exit 7' ALRM; echo ready; while :; do sleep 1; done"
     command = Command((script,), shell=True, user="1000", container=ContainerSpec(IMAGE))
-    with closing(benches.RealBench(tmp_path, DockerContainerizer)) as bench, closing(open_engine()) as engine:
+    bench = benches.RealBench(tmp_path, DockerContainerizer)
+    with closing(bench.loop), closing(open_engine()) as engine:
         task = RunningTask(bench, command, "ready")
         try:
             assert task.run("sleep 999 >&- 2>&- & id -u; exit 3") == ("1000\n", 3 << 8)
@@ -35,4 +36,5 @@ def test_a_session_has_the_tasks_user_and_leaves_nothing(tmp_path: Path, monkeyp
             task.ask(SendSignal(ID, task.launch, task.pid, signal.SIGALRM))
             assert bench.expect(ContainerExited).exit_status == 7
         finally:
+            bench.do(bench.port.close)
             engine.remove(Targets(bench.work_dir, has_cgroups=False).engine_name(task.launch))

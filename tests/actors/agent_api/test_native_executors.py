@@ -39,11 +39,11 @@ def test_messages_pass_both_ways_and_a_repeated_registration_launches_nothing_tw
 def test_a_driver_cannot_take_another_executor_or_direct_the_agent_elsewhere() -> None:
     scene = Scene(on_executor("t", "e"), on_executor("u", "other"))
 
-    assert post(scene, "RegisterExecutor", scene.principal_of("other")) == 403
     assert post(scene, "RegisterExecutor", "cluster") == 503
     assert post(scene, "RegisterExecutor", driver="executor/../teardown?@10.0.1.0:5050") == 400
     assert post(scene, "RegisterExecutor", driver="executor(1)@10.9.9.9:4711") == 202
     assert post(scene, "RegisterExecutor", name="other") == 409
+    assert post(scene, "RegisterExecutor", scene.principal_of("other")) == 403
     assert list(scene.http.to_peers) == [DRIVER]
 
 

@@ -23,6 +23,9 @@ from mesos_actor.protocol.ids import (
 from mesos_actor.protocol.messages.base import Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Tasks, Text, Variables
 from mesos_actor.protocol.messages.check_values import PURPOSES, Check, CheckStatus
+from mesos_actor.protocol.messages.container_values import ContainerSpec as ContainerSpec
+from mesos_actor.protocol.messages.container_values import PortMapping as PortMapping
+from mesos_actor.protocol.messages.container_values import Volume as Volume
 from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
@@ -61,20 +64,6 @@ class Uri(Value, frozen=True):
         return self.data is None and self.path.startswith(("http://", "https://"))
 
 
-class Volume(Value, frozen=True):
-    """A directory or file of the agent's host, seen inside a container. (Mesos: Volume, SourceType HOST_PATH)"""
-
-    host_path: str
-    """An absolute path. The agent decides which paths are allowed."""
-    container_path: str
-    """Absolute, in the container's own root."""
-    read_only: bool = False
-    name: Text = ""
-    """An existing volume of Docker Engine, in place of `host_path`, which is then empty. (Mesos: DOCKER_VOLUME)"""
-    driver: Text = ""
-    """The driver that the named volume must have; empty: any."""
-
-
 class GroupVolume(Value, frozen=True):
     """A directory, empty at first, that tasks of one group share. (Mesos: Volume, SourceType SANDBOX_PATH of PARENT)"""
 
@@ -84,39 +73,6 @@ class GroupVolume(Value, frozen=True):
     """Where the task sees it: a file name in its sandbox or, with an image, any path."""
     read_only: bool = False
     """Needs an image."""
-
-
-class PortMapping(Value, frozen=True):
-    """A host port that is forwarded to a container. (Mesos: NetworkInfo.PortMapping)"""
-
-    host_port: int
-    """Must be among the `ports` resources that the task or its executor took from the offer."""
-    container_port: int
-    """Where the container listens, on its own address."""
-    protocol: str = "tcp"
-    """`tcp` or `udp`."""
-
-
-class ContainerSpec(Value, frozen=True):
-    """A command's container: root file system, volumes and network. (Mesos: ContainerInfo)"""
-
-    image: str = ""
-    """The root file system, in the syntax of validation/image_reference.py; empty: the agent host's own."""
-    type: str = ""
-    """`linux` (namespaces and cgroups of our own), `docker` (Docker Engine), or empty: whichever the agent prefers."""
-    volumes: Many[Volume] = ()
-    network: str = "host"
-    """`host`: the host's network. `bridge`: its own address on the agent's bridge, with full outbound access and
-    inbound access through `ports`. `own`: a namespace with only loopback or, for type `docker`, the network that the
-    Engine provides. `none`: no network."""
-    pull: str = "missing"
-    """When to pull the image: `missing` (if not yet on the agent), `always`, `never`."""
-    read_only_root: bool = False
-    ports: Many[PortMapping] = ()
-    """For network `bridge`: the ports published on the host's addresses."""
-    entrypoint: Few[Text] | None = None
-    """Replaces the image's entrypoint and is followed by the command's arguments; the image's Cmd is then ignored.
-    Empty: run the command itself. None: use the image's entrypoint."""
 
 
 UNLIMITED = -1

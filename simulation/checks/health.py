@@ -30,7 +30,9 @@ class HealthFollowsProbes(ClusterInvariant):
         sim.world.listen(StartCheck, self._note)
         sim.world.listen(ProbeResult, self._note)
 
-    def _note(self, _host: str, message: Message) -> None:
+    def _note(self, host: str, message: Message) -> None:
+        if not any(agent.name == host for agent in self.sim.agents):
+            return  # a stranger's message, which agents ignore
         if isinstance(message, StartCheck):
             self._checks.setdefault(message.launch.container_id, {})[message.purpose] = message.check
         elif isinstance(message, ProbeResult):

@@ -25,7 +25,8 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
-from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult, Teardown
 from mesos_actor.protocol.messages.values import (
     NO_LIMITS,
     Command,
@@ -82,6 +83,7 @@ class SchedulingActions(Protocol):
         self, status: Status, path: str, data: bytes, offset_bytes: int, end: bool, operation_id: OperationId
     ) -> None: ...
     def answer(self, instruction: Instruction, ok: bool, reason: str, text: str, data: bytes) -> None: ...
+    def order(self, message: SubmitJob | Teardown) -> None: ...
     def stop(self, failover: bool, outcome: str) -> None: ...
 
 

@@ -14,10 +14,16 @@ from mesos_actor.protocol.ids import FrameworkId, Principal
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 ENCODER = msgspec.msgpack.Encoder()
+CHUNK_OVERHEAD_BYTES = 16
+"""An upper bound on the bytes that encoding adds to a chunk of a job's log."""
 
 
 def size_of(record: msgspec.Struct | None) -> int:
     """The size of a record in a snapshot, in bytes; 0 for None."""
+    if isinstance(record, FrameworkRecord) and record.job is not None:  # encoding would copy the log at each write
+        chunks, rest = record.job.chunks, msgspec.structs.replace(record.job, chunks=())
+        head_bytes = len(ENCODER.encode(msgspec.structs.replace(record, job=rest)))
+        return head_bytes + sum(map(len, chunks)) + CHUNK_OVERHEAD_BYTES * len(chunks)
     return 0 if record is None else len(ENCODER.encode(record))
 
 

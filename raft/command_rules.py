@@ -7,7 +7,9 @@ from collections.abc import Mapping
 from mesos_actor.protocol.ids import FrameworkId, Principal
 from mesos_actor.protocol.messages.registry import (
     AdmitFramework,
+    AppendToJob,
     Command,
+    CreateJob,
     FrameworkRecord,
     RemoveFramework,
     UpdateFramework,
@@ -29,6 +31,8 @@ def size_error(command: Command) -> str | None:
         value = getattr(command, name)
         if type(value) is str and len(value) > MAX_STRING_LENGTH and name != "outcome":
             return f"{kind}.{name} has {len(value)} characters; at most {MAX_STRING_LENGTH} are kept: use a shorter one"
+    if isinstance(command, CreateJob):
+        return size_error(command.admit)
     return info_error(command) if isinstance(command, AdmitFramework) else None
 
 
@@ -51,7 +55,9 @@ def ownership_error(
         case AdmitFramework():
             allowed = may_act_for(command.info.principal, principal)
             text = f"A framework of '{command.info.principal}' is not for '{principal}' to subscribe"
-        case UpdateFramework() | RemoveFramework():
+        case CreateJob() if not command.framework_id:
+            return ownership_error(frameworks, command.admit, principal)
+        case UpdateFramework() | RemoveFramework() | CreateJob() | AppendToJob():
             record = frameworks.get(command.framework_id)
             allowed = record is None or may_act_for(record.info.principal, principal)
             text = f"Framework {command.framework_id} belongs to another principal than '{principal}'"

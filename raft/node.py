@@ -336,11 +336,11 @@ class RegistryPort:
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
-        replica = self.replica
-        due = replica.engine.applied_index - replica.snapshot_index >= self.settings.compact_entries
+        replica, entries = self.replica, self.replica.engine.applied_index - self.replica.snapshot_index
+        due, keep = self.settings.compaction(entries, replica.applied_bytes)
         if (due or replica.members.changed) and self._now_s() >= self._compact_at_s:
             try:
-                size = replica.take_snapshot(self.settings.keep_entries)
+                size = replica.take_snapshot(keep)
             except DiskFull as error:
                 self._compact_at_s = self._now_s() + COMPACT_AGAIN_S
                 self._log("registry_snapshot_waits", "warning", text=str(error))

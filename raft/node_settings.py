@@ -16,3 +16,11 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     keep_entries: int = 5_000
     """Entries kept in the log although a snapshot covers them, for followers that lag slightly."""
     segment_bytes: int = 8 << 20
+    compact_bytes: int = 64 << 20
+    """A snapshot is also taken after entries of this total size, because the log is held in memory."""
+
+    def compaction(self, entries: int, size_bytes: int) -> tuple[bool, int]:
+        """Return whether a snapshot is due after so many entries of this total size, and how many entries to keep."""
+        if size_bytes >= self.compact_bytes:
+            return True, min(self.keep_entries, entries // 4)
+        return entries >= self.compact_entries, self.keep_entries

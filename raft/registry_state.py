@@ -14,14 +14,17 @@ import msgspec
 
 from mesos_actor.protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
 from mesos_actor.protocol.messages.bounds import MAX_OUTCOME_BYTES
+from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.registry import (
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
     AnyClusterRecord,
+    AppendToJob,
     ClusterRecord,
     CollectRecords,
     Command,
+    CreateJob,
     FoundCluster,
     FrameworkRecord,
     MarkGone,
@@ -36,6 +39,7 @@ from mesos_actor.protocol.messages.registry import (
     key_of,
 )
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.raft import job_rules
 from mesos_actor.raft.command_rules import info_error, ownership_error, size_error
 from mesos_actor.raft.registry_records import RegistryState
 
@@ -177,7 +181,9 @@ def _mark_gone(state: RegistryState, _cluster: ClusterRecord, command: MarkGone)
     return Applied((record,))
 
 
-def _admit_framework(state: RegistryState, cluster: ClusterRecord, command: AdmitFramework) -> Applied | NotApplied:
+def _admit_framework(
+    state: RegistryState, cluster: ClusterRecord, command: AdmitFramework, job: Job | None = None
+) -> Applied | NotApplied:
     known = state.by_operation.get(state.operation(command.info, command.operation_id))
     if known is not None:
         record = state.frameworks[known]
@@ -189,6 +195,7 @@ def _admit_framework(state: RegistryState, cluster: ClusterRecord, command: Admi
         command.info,
         since_us=command.now_us,
         operation_id=command.operation_id,
+        job=job,
     )
     if state.version > 1 and (problem := _bound_error(state, new, command)):
         return NotApplied("full", problem)
@@ -236,6 +243,7 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
         return Applied((record,))
     outcome = command.outcome.encode("utf-8", "replace")[:MAX_OUTCOME_BYTES].decode("utf-8", "ignore")
     changed = msgspec.structs.replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome)
+    changed = msgspec.structs.replace(changed, job=job_rules.after_removal(record.job, outcome))
     state.put(changed)
     surplus = len(state.frameworks) - state.live_frameworks - MAX_REMOVED_FRAMEWORKS
     if surplus <= 0:
@@ -244,6 +252,41 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
         dropped = _oldest((r for r in state.frameworks.values() if r.removed), surplus)
         return Applied((changed,), tuple(state.drop_framework(r) for r in dropped))
     return Applied((changed,), tuple(state.forget_removed(by_bytes=False) for _ in range(surplus)))
+
+
+# -- jobs -----------------------------------------------------------------------------------------------------------
+
+
+def _create_job(state: RegistryState, cluster: ClusterRecord, command: CreateJob) -> Applied | NotApplied:
+    record, info = job_rules.existing_record(state, command), command.admit.info
+    if command.framework_id and (record is None or record.removed):
+        return NotApplied("removed", f"Framework {command.framework_id} has ended; submit it as a new job")
+    if record is not None:
+        if record.info.principal != info.principal:
+            return NotApplied("unauthorized", f"name: {info.name!r} belongs to another principal; choose another")
+        if record.removed or (record.job and (record.job.is_complete or record.job.digest == command.job.digest)):
+            return Applied((record,))
+    if problem := job_rules.admission_error(state, command):
+        return NotApplied("full", problem)
+    if record is None:
+        return _admit_framework(state, cluster, command.admit, command.job)
+    return _put_job(state, record, command.job, command.admit.max_bytes)
+
+
+def _append_to_job(state: RegistryState, _cluster: ClusterRecord, command: AppendToJob) -> Applied | NotApplied:
+    record = state.frameworks.get(command.framework_id)
+    if record is None or record.removed or record.job is None:
+        return NotApplied("removed", f"Job {command.framework_id} has been removed")
+    job = job_rules.appended(record.job, command)
+    return NotApplied("invalid", job) if isinstance(job, str) else _put_job(state, record, job, command.max_bytes)
+
+
+def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes: int) -> Applied | NotApplied:
+    changed = msgspec.structs.replace(record, job=job)
+    if problem := state.account_error(changed, max_bytes):
+        return NotApplied("full", problem)
+    state.put(changed)
+    return Applied((changed,), state.make_room(record.info.principal, max_bytes))
 
 
 # -- policy and garbage collection ----------------------------------------------------------------------------------
@@ -282,6 +325,8 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     AdmitFramework: _admit_framework,
     UpdateFramework: _update_framework,
     RemoveFramework: _remove_framework,
+    CreateJob: _create_job,
+    AppendToJob: _append_to_job,
     SetWeight: _set_weight,
     CollectRecords: _collect,
 }

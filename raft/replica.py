@@ -73,6 +73,8 @@ class Replica:
         self._timing = timing
         self._rng = rng
         self.engine = Engine(identity.member, self.members.others, journal, self, timing, rng, now_s)
+        self.applied_bytes = 0
+        """The size of the entries that were applied since the last `take_snapshot`."""
         self.snapshot_index = self._restore(keep_entries)
         self.leadership = Leadership(self)
         self.heard_s: float | None = None
@@ -435,6 +437,7 @@ class Replica:
             index = engine.applied_index + 1
             data, _, term = self.journal[index - self.journal.first_index]
             done.append((index, term, self.machine.apply(term, data)))
+            self.applied_bytes += len(data)
             if self.observe is not None:
                 self.observe(index, term, data)
             engine.applied_index = index
@@ -449,7 +452,7 @@ class Replica:
         assert term is not None
         image = self.machine.image()
         self._snapshots.save(Snapshot(index, term, image))  # must be durable before the log is trimmed
-        self.snapshot_index = index
+        self.snapshot_index, self.applied_bytes = index, 0
         self.members.changed = False
         self.journal.trim(index, keep_entries)
         return len(image)

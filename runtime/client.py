@@ -21,6 +21,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.protocol.messages.exec_sessions import ExecResult
+from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
 from mesos_actor.protocol.messages.raft import MemberDescription, RegistryPiece
 from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from mesos_actor.protocol.ports import Outlet
@@ -110,7 +111,7 @@ class Client:
                 break
         return rows
 
-    async def order(self, message: Order) -> OperationResult:
+    async def order(self, message: Order | SubmitJob | ReadJob) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
         it may be retried later."""
         answer = await self._ask_leader(message, message.operation_id)

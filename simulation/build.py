@@ -16,6 +16,7 @@ from mesos_actor.simulation.checks.base import STANDARD, ClusterInvariant, Watch
 from mesos_actor.simulation.checks.batches import BATCHES
 from mesos_actor.simulation.checks.history import HISTORY
 from mesos_actor.simulation.checks.intruder import INTRUSION
+from mesos_actor.simulation.checks.jobs import JOBS
 from mesos_actor.simulation.checks.machines import MACHINES
 from mesos_actor.simulation.checks.orders import ORDERS
 from mesos_actor.simulation.checks.registry import REGISTRY
@@ -32,7 +33,7 @@ from mesos_actor.simulation.world.world import World
 ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
 INVARIANTS: tuple[type[ClusterInvariant], ...] = (
-    *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY),
+    *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY, *JOBS),
     *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, GroupsShareTheirFate),
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""

@@ -58,6 +58,8 @@ class Authenticator:
         self._authorized: dict[bytes, Principal] = {}
         self._authorized_stamp = 0
         self._next_scan_s = 0.0
+        #: Public key -> principal, for the scheduler processes of a master.
+        self.temporary: dict[bytes, Principal] = {}
         #: Refused keys that were logged.
         self._unknown: set[bytes] = set()
         if keys.authorized is not None:
@@ -99,7 +101,7 @@ class Authenticator:
         if container_id is not None:
             return Principal(f"executor:{container_id}")
         self._reload()
-        return self._authorized.get(public_key)
+        return self.temporary.get(public_key) or self._authorized.get(public_key)
 
     def close(self) -> None:
         self._check.cancel()

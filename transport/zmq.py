@@ -170,6 +170,15 @@ class ZmqTransport(ReceivingHalf):
             raise SecurityError("a process that does not listen cannot admit an executor")
         return self._authenticator.authorize_executor(container_id)
 
+    def set_temporary_key(self, public_key: bytes, principal: Principal | None) -> None:
+        """Let the holder of this key (Z85) connect as `principal`. None refuses its future connections."""
+        if self._authenticator is None:
+            return
+        if principal is None:
+            self._authenticator.temporary.pop(public_key, None)
+        else:
+            self._authenticator.temporary[public_key] = principal
+
     def revoke_executor(self, container_id: ContainerId) -> None:
         """Refuse that executor from now on, and end its links."""
         if self._authenticator is None or not self._authenticator.revoke_executor(container_id):

@@ -93,6 +93,7 @@ class FrameworkActor(CallbackActor):
         self.kill, self.acknowledge, self.reconcile = self.known.kill, self.known.acknowledge, self.known.reconcile
         self.read_file, self.write_file = self.requests.read_file, self.requests.write_file
         self.message, self.query, self.answer = self.requests.message, self.requests.query, self.requests.answer
+        self.order = self.requests.order
 
     def _handle(self, ctx: Context, sender: Address, message: Message) -> None:
         self._parts.on_message(ctx, sender, message)
@@ -225,8 +226,8 @@ class FrameworkActor(CallbackActor):
             ctx.warn("stale_sender", sender=sender, kind="Refused", reason=message.reason)
         elif message.reason in ASK_ELSEWHERE:
             self._follow(ctx, message.leader)
-        elif message.fatal:
-            self._refused_for_good(ctx, message)
+        elif message.fatal and (message.about != Teardown.__name__ or self.link.teardown is not None):
+            self._refused_for_good(ctx, message)  # unless it refers to the teardown of another framework
         elif message.reason == "not-subscribed":
             if self.link.leader:
                 self._disconnect(ctx)

@@ -15,7 +15,8 @@ from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.containers import FileData, ReadFile, WriteFile
-from mesos_actor.protocol.messages.scheduler import Instruction, InstructionDone, OperationResult, ToExecutor
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.scheduler import Instruction, InstructionDone, OperationResult, Teardown, ToExecutor
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.senders import Sender
 
@@ -102,6 +103,12 @@ class Requests:
         question = Query(operation_id, what, dict(match))
         encoded("query", question)
         self.link.tell(question)
+
+    def order(self, message: SubmitJob | Teardown) -> None:
+        """Create or remove another framework; the result goes to `on_operation`. Used by the cron scheduler."""
+        self.link.going_on()
+        self.expect(message.operation_id)
+        self.link.tell(message)
 
     def answer(self, instruction: Instruction, ok: bool, reason: str, text: str, data: bytes) -> None:
         self.link.going_on()

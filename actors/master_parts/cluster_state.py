@@ -168,7 +168,7 @@ class ClusterState:
             self.reach(entry, task_id)
         del self.frameworks[entry.framework_id]
         self.removed[entry.framework_id] = record
-        entry.unregistered_us = record.since_us
+        entry.unregistered_us, entry.job = record.since_us, None
         if len(self.completed) == self.completed.maxlen and self.completed:
             self.changes.note(("framework", self.completed[0].framework_id))
         self.completed.append(entry)

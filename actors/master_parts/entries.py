@@ -32,6 +32,7 @@ from mesos_actor.protocol.messages.values import (
     TaskReport,
     TaskSummary,
 )
+from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
@@ -207,11 +208,14 @@ class FrameworkEntry:
         "framework_id",
         "incarnation",
         "info",
+        "job",
         "number",
         "recorded_deadline_us",
         "refusals",
         "registered_us",
         "reregistered_us",
+        "scheduler",
+        "scheduler_problem",
         "suppressed",
         "tasks",
         "unreachable",
@@ -242,6 +246,13 @@ class FrameworkEntry:
         self.refusals: deque[tuple[int, AgentId, TaskId, str]] = deque(maxlen=MAX_REFUSALS)
         #: agent -> the reason for declining its last offer, if one was given
         self.declines: dict[AgentId, str] = {}
+        self.job = record.job
+        #: for a job: the address of its assigned scheduler, and why the previous scheduler ended
+        self.scheduler, self.scheduler_problem = Address(""), ""
+
+    def is_run_by(self, sender: Address, principal: Principal) -> bool:
+        """Whether `sender` is the assigned scheduler of this job."""
+        return sender == self.scheduler and may_act_for(self.info.principal, principal)
 
     def declined(self, agent_id: AgentId, why: str) -> None:
         """Record the decline reason, or that none was given."""

@@ -154,6 +154,10 @@ class Frameworks:
             text = f"Framework {message.framework_id} belongs to another principal than '{request.principal}'"
             self.replies.refuse(ctx, request.sender, message, "unauthorized", text, fatal=True)
             return
+        if framework.job is not None and not framework.is_run_by(request.sender, request.principal):
+            text = f"Framework {message.framework_id} is a job: the cluster runs its scheduler"
+            self.replies.refuse(ctx, request.sender, message, "failed-over", text, fatal=True)
+            return
         if 0 < message.incarnation < framework.incarnation and not message.force:
             self.replies.refuse(ctx, request.sender, message, "failed-over", "Framework failed over", fatal=True)
             return
@@ -225,7 +229,7 @@ class Frameworks:
             return
         other = self.cluster.framework_at.get(sender)
         if other is not None and other is not framework:
-            self._disconnect(ctx, other)
+            self.disconnect(ctx, other)
         self.offers.rescind_silently(framework)
         if framework.connected and framework.address != sender:
             refused = Refused("failed-over", "Framework failed over", fatal=True, about="Subscribe")
@@ -249,20 +253,21 @@ class Frameworks:
 
     @handles(Unsubscribe, sender=Sender.FRAMEWORK)
     def on_unsubscribe(self, ctx: Context, framework: FrameworkEntry, _message: Unsubscribe) -> None:
-        self._disconnect(ctx, framework)
+        self.disconnect(ctx, framework)
 
     def actor_gone(self, ctx: Context, sender: Address) -> None:
         """Disconnect the framework whose actor no longer exists. A gateway's link outlives its frameworks' actors."""
         framework = self.cluster.framework_at.get(sender)
         if framework is not None and may_act_for(framework.info.principal, ctx.principal):
-            self._disconnect(ctx, framework)
+            self.disconnect(ctx, framework)
 
     def frameworks_away(self, ctx: Context, node: Node) -> None:
         """The link with a process ended: its frameworks have their failover timeout to come back."""
         for framework in list(self.cluster.frameworks_on.get(node, ())):
-            self._disconnect(ctx, framework)
+            self.disconnect(ctx, framework)
 
-    def _disconnect(self, ctx: Context, framework: FrameworkEntry) -> None:
+    def disconnect(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """End the framework's connection and start its failover timeout."""
         self.offers.rescind_silently(framework)
         self.cluster.disconnect_framework(framework)
         self.allocator.set_framework_active(framework.framework_id, False)

@@ -16,6 +16,7 @@ from mesos_actor.actors.master_parts.changes import Watchers
 from mesos_actor.actors.master_parts.consistency import contradictions
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.history import History
+from mesos_actor.actors.master_parts.jobs import Jobs
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.master_parts.offers import Offers
@@ -25,6 +26,7 @@ from mesos_actor.actors.master_parts.reconciling import Reconciling
 from mesos_actor.actors.master_parts.registry_client import COLLECT_INTERVAL_US, RegistryClient
 from mesos_actor.actors.master_parts.removals import FrameworkRemovals
 from mesos_actor.actors.master_parts.replies import Replies
+from mesos_actor.actors.master_parts.scheduler_pools import SchedulerPools
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tasks import Tasks
 from mesos_actor.actors.master_parts.term_facts import TermFacts
@@ -53,6 +55,8 @@ PARTS = (
     Watchers,
     FrameworkRemovals,
     Frameworks,
+    SchedulerPools,
+    Jobs,
 )
 
 
@@ -91,6 +95,8 @@ class LeaderTerm:
         self.frameworks = Frameworks(
             tables, self.registry, self.portions, self.sessions, self.offers, self.reconciling, self.removals
         )
+        self.pools = SchedulerPools(tables, self.frameworks)
+        self.jobs = Jobs(tables, self.registry, self.frameworks, self.pools)
         self.composition = Composition(
             [getattr(self, name) for name in vars(self) if isinstance(getattr(self, name), PARTS)],
             {
@@ -111,6 +117,8 @@ class LeaderTerm:
             recover = self.composition.records.get(type(record))
             if recover is not None:  # facts about the cluster and its members are in the message itself
                 recover(ctx, record)
+        for framework in self.cluster.frameworks.values():
+            self.pools.add(ctx, framework)
         self.failures.expect_agents(ctx)
         self.tables.timers.arm(ctx, "ping", 0)
         self.tables.timers.arm(ctx, "batch", self.tables.settings.allocation_interval_ms * 1_000)
@@ -119,6 +127,7 @@ class LeaderTerm:
         """End the term: notify all pending requesters and connected peers at once, and cancel all timers."""
         self.registry.give_up(ctx)
         self.operators.give_up(ctx)
+        self.pools.end(ctx)
         self.kills.give_up(ctx, refused)
         self.watchers.end(ctx, refused)
         for where in (*self.cluster.agent_at, *self.cluster.framework_at):

@@ -279,6 +279,9 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
         "failover_timeout_ms": info.failover_timeout_ms,
         "deadline_us": framework.deadline_us,
     }
+    if framework.job is not None:
+        row["job"] = {"kind": framework.job.kind, "complete": framework.job.is_complete}
+        row["job"]["problem"] = framework.scheduler_problem if isinstance(framework, FrameworkEntry) else ""
     if isinstance(framework, FrameworkRecord):
         row["outcome"] = framework.outcome
         row["since_us"] = framework.since_us

@@ -172,6 +172,11 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
                         "group's name, into it"
                     )
 
+    @property
+    def saves_output(self) -> bool:
+        """Whether a group names an output file on the submitting host."""
+        return any(group.stdout or group.stderr for group in self.task)
+
     def others(self) -> tuple[Dependency, ...]:
         """The batches that must have ended first, by their frameworks' ids. Raises InvalidInput."""
         found = tuple(parse_dependency(text, (), "after") for text in self.after)
@@ -284,7 +289,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 def batch_spec(data: Any) -> BatchSpec:
     """Build and validate a batch spec from parsed TOML or JSON. Raises InvalidInput."""
-    spec = _convert(data, BatchSpec)
+    spec = convert(data, BatchSpec)
     counted = (
         msgspec.structs.replace(group, instances=len(group.each)) if group.each and group.instances == 1 else group
         for group in spec.task
@@ -296,16 +301,17 @@ def batch_spec(data: Any) -> BatchSpec:
 
 def service_spec(data: Any) -> ServiceSpec:
     """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
-    spec = _convert(data, ServiceSpec)
+    spec = convert(data, ServiceSpec)
     spec.check()
     return spec
 
 
-T = TypeVar("T")
+T = TypeVar("T", bound=msgspec.Struct)
 _TABLES = {"container": ContainerTable, "update": UpdateSpec}
 
 
-def _convert(data: Any, kind: type[T]) -> T:
+def convert(data: Any, kind: type[T]) -> T:
+    """Convert parsed TOML or JSON to `kind`. Raises InvalidInput, with a suggestion for an unknown field."""
     try:
         return msgspec.convert(data, kind)
     except msgspec.ValidationError as error:
@@ -313,12 +319,14 @@ def _convert(data: Any, kind: type[T]) -> T:
         unknown = re.search(r"unknown field `([^`]*)`", text)
         tables = [table for key, table in _TABLES.items() if f".{key}`" in text]
         kinds = tables or (BatchSpec, ServiceSpec, TaskSpec)
-        names = [name for one in kinds for name in one.__struct_fields__]
+        names = [name for one in (*kinds, kind) for name in one.__struct_fields__]
         hint = _of_the_other_kind(unknown[1], kind) or nearest(unknown[1], names) if unknown else ""
         raise InvalidInput(f"{text}{hint}") from None
 
 
 def _of_the_other_kind(word: str, kind: type[Any]) -> str:
+    if word == "schedule":
+        return "; it belongs at the top of a file for: mesos-actor cron apply"
     for other, command in ((BatchSpec, "submit"), (ServiceSpec, "service apply")):
         if kind in (BatchSpec, ServiceSpec) and other is not kind and word in other.__struct_fields__:
             return f"; a file with it is for: mesos-actor {command}"

@@ -27,6 +27,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "masters": ("masters",),
     "registry": ("registry",),
     "simulate": ("sim", "replay"),
+    "cron": ("cron",),
     "operate": (),  # the default: a command that is not listed is looked for here
     "chaos": ("chaos",),
 }

@@ -1,4 +1,7 @@
-"""Background schedulers: one process per batch or service, on the host that submitted it.
+"""Local schedulers: one process per batch, on the host that submitted it.
+
+A batch has a local scheduler if it saves output to this host, or with `submit --local`. Earlier releases ran all
+batches and services this way; `submit --resume` moves those into the cluster (batches.py).
 
 Each scheduler has a directory under the user's state directory:
 
@@ -10,12 +13,10 @@ Each scheduler has a directory under the user's state directory:
     resume.lock     held while the scheduler is resumed or its batch is resubmitted
     successor       the id of the batch that `submit --again` created from the unfinished part
     <framework id>  beside the directory: a link to it, for lookup by id
-    service-<name>.lock  beside it too: held while a service of this name is applied from this host
 """
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import fcntl
 import json
@@ -23,14 +24,12 @@ import os
 import subprocess
 import sys
 import time
-import tomllib
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from mesos_actor.actors.framework_parts.driver import USER_KEY
-from mesos_actor.apps.cli.local_files import with_local_files
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, StorageError, Unavailable
 from mesos_actor.protocol.ids import id_error
 from mesos_actor.protocol.messages.records import UserRecord
@@ -38,7 +37,6 @@ from mesos_actor.runtime.file_names import naming
 from mesos_actor.runtime.session import STATE_FILE
 from mesos_actor.runtime.store import SqliteStore
 
-MAX_SPEC_BYTES = 16 * 1024 * 1024
 LOOK_AGAIN_S = 0.02
 END_WITHIN_S = 5.0
 """Grace period before a scheduler that failed to register is killed."""
@@ -47,71 +45,34 @@ STORE_LOCK = "framework.db.lock"
 """Locked by a scheduler as long as it runs (see runtime/store.py); holds its process id."""
 
 
-def read_spec(file: Path) -> Any:
-    """Parse the TOML or JSON in `file` and embed the local files that it names. `-` is standard input, which is parsed
-    as JSON if it begins with a brace."""
-    return parse_spec(file, read_file(file))
-
-
-def read_file(file: Path) -> bytes:
-    """Read `file`; `-` is standard input. Raises InvalidInput when it cannot be read, or is too large."""
-    try:
-        # Limit the read: the file may be an endless device.
-        with contextlib.nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as source:
-            raw = source.read(MAX_SPEC_BYTES + 1)
-    except OSError as error:
-        raise InvalidInput(f"{file}: {error.strerror}; give the path of a TOML or JSON file") from None
-    if len(raw) > MAX_SPEC_BYTES:
-        raise InvalidInput(f"{file}: larger than {MAX_SPEC_BYTES} bytes")
-    return raw.removeprefix(codecs.BOM_UTF8)  # written by editors and spreadsheets on Windows
-
-
-def parse_spec(file: Path, raw: bytes) -> Any:
-    """The TOML or JSON in `raw`, which was read from `file`. Raises InvalidInput."""
-    try:
-        text = raw.decode()
-        as_json = file.suffix == ".json" or text.lstrip().startswith("{")
-        return with_local_files(json.loads(text) if as_json else tomllib.loads(text))
-    except (RecursionError, ValueError) as error:
-        script = "; a script is run by: mesos-actor submit -- /ITS/PATH" if raw.startswith(b"#!") else ""
-        raise InvalidInput(f"{file}: cannot be read as TOML or JSON: {error}{script}") from None
-
-
 def home() -> Path:
     """Return the directory of this user's schedulers."""
     state = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
     return Path(state) / "mesos-actor" / "schedulers"
 
 
-@contextlib.contextmanager
-def service_lock(name: str, timeout_s: float) -> Iterator[None]:
-    """Hold this host's lock for looking up and starting the service `name`. Raises Unavailable if the lock is not
-    acquired within `timeout_s`."""
-    with disk_errors():
-        home().mkdir(parents=True, mode=0o700, exist_ok=True)
-    with locked(home() / f"service-{name}.lock", timeout_s, f"another `service apply` of {name!r} on this host"):
-        yield
-
-
-def start(kind: str, spec: Any, masters: str, key_dir: str, insecure: bool, timeout_s: float) -> str:
+def start(spec: Any, labels: dict[str, str], masters: str, key_dir: str, insecure: bool, timeout_s: float) -> str:
     """Start a scheduler for `spec` and return its framework id. If it does not register in time, terminate it and raise
     Unavailable."""
     directory = home() / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.urandom(4).hex()}"
-    wanted = {"kind": kind, "spec": spec, "masters": masters, "key_dir": key_dir, "insecure": insecure}
+    wanted = {"kind": "batch", "spec": spec, "masters": masters, "key_dir": key_dir, "insecure": insecure}
     with disk_errors():
         directory.mkdir(parents=True, mode=0o700)
-        _write(directory, wanted)
+        _write(directory, wanted | {"labels": labels})
     return _launch(directory, timeout_s)
 
 
-def resume(framework_id: str, masters: str, key_dir: str, insecure: bool, timeout_s: float) -> str:
-    """Restart the scheduler of `framework_id` from its persisted state. New options override the original ones."""
-    directory = submitted(framework_id, "--resume")
+@contextlib.contextmanager
+def stopped(
+    directory: Path, framework_id: str, masters: str, key_dir: str, insecure: bool, timeout_s: float
+) -> Iterator[dict[str, Any]]:
+    """Lock the directory of a stopped scheduler and yield its spec.json, in which the given options replace the
+    original ones. Raises InvalidInput if the scheduler runs or has finished, Unavailable, StorageError."""
     with locked(directory / "resume.lock", timeout_s, f"another `submit --resume {framework_id}`"), disk_errors():
         if holder := _running(directory):
             raise InvalidInput(
                 f"--resume {framework_id}: its scheduler runs already, as process {holder} on this host; "
-                "there is nothing to take up again"
+                f"to move it into the cluster, first stop it with: kill {holder}"
             )
         ended = directory / OUTCOME_FILE
         if ended.exists() and (outcome := ended.read_text()):
@@ -119,9 +80,14 @@ def resume(framework_id: str, masters: str, key_dir: str, insecure: bool, timeou
         wanted = read_wanted(directory)
         for name, value in (("masters", masters), ("key_dir", key_dir), ("insecure", insecure)):
             wanted[name] = value or wanted[name]
-        _write(directory, wanted)
-        (directory / "ready.json").unlink(missing_ok=True)
-        return _launch(directory, timeout_s)
+        yield wanted
+
+
+def restart(directory: Path, wanted: dict[str, Any], timeout_s: float) -> str:
+    """Start a scheduler again, within `stopped`, and return its framework id. Raises Unavailable."""
+    _write(directory, wanted)
+    (directory / "ready.json").unlink(missing_ok=True)
+    return _launch(directory, timeout_s)
 
 
 def submitted(framework_id: str, option: str) -> Path:
@@ -244,7 +210,7 @@ def read_wanted(directory: Path) -> dict[str, Any]:
         wanted = None
     if isinstance(wanted, dict):
         checksum = wanted.pop("checksum", None)  # older releases wrote none
-        if wanted.keys() == {"kind", "spec", "masters", "key_dir", "insecure"} and checksum in (
+        if wanted.keys() - {"labels"} == {"kind", "spec", "masters", "key_dir", "insecure"} and checksum in (
             None,
             _checksum(wanted),
         ):

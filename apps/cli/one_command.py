@@ -295,7 +295,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from mesos_actor.apps.cli.detached import read_file
+        from mesos_actor.apps.cli.spec_files import read_file
 
         raw = read_file(Path(FROM_INPUT))
         items = item_lines(raw) if command else command_lines(raw)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import time
 from pathlib import Path
 from typing import Annotated, Any
 
+import msgspec
 import typer
 
-from mesos_actor.apps.cli.away import away_text
 from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
 from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
@@ -59,9 +58,6 @@ def apply(
     No copy is ended before its replacement is healthy, and an update whose copies do not come up stops by itself: see
     service list, and service rollback. What concerns no task (instances, update, labels, …) replaces none.
 
-    Several at once on one host wait for each other. Do not start one service from two hosts at once: each would start
-    its own.
-
     \b
     Example: mesos-actor service apply web.toml        with web.toml:
       name = "web"
@@ -70,28 +66,30 @@ def apply(
       cpus = 0.5
       ports = 1
     """
+    from mesos_actor.actors.jobs.submission import Submission, check_record_size
     from mesos_actor.actors.schedulers.specs import service_spec
-    from mesos_actor.apps.cli import detached
+    from mesos_actor.apps.cli import jobs
+    from mesos_actor.apps.cli.spec_files import read_spec
 
-    data = detached.read_spec(file)
+    data = read_spec(file)
     spec = service_spec(data)
-    # Hold the lock until the new service has registered, so that the next lookup finds it.
-    with detached.service_lock(spec.name, timeout):
-        running = _services(masters, key_dir, insecure, timeout, spec.name)
-        if len(running) > 1:
-            fail(_ambiguous(spec.name, running))
-        framework_id = ""
-        if running:
-            try:
-                shown = _instruct(masters, key_dir, insecure, timeout, running[0], {"do": "apply", "spec": data})
-                framework_id = shown["framework_id"]
-            except Unavailable:
-                if _services(masters, key_dir, insecure, timeout, spec.name):
-                    raise
-                # It was being removed, and has ended just now.
-        if not framework_id:
-            spec.check_names()
-            framework_id = detached.start("service", data, masters, key_dir, insecure, timeout)
+    check_record_size(len(msgspec.msgpack.encode(spec)))
+    found = _services(masters, key_dir, insecure, timeout, spec.name)
+    running = [row for row in found if "job" not in row or row["job"]["complete"]]
+    if len(running) > 1:
+        fail(_ambiguous(spec.name, running))
+    framework_id = ""
+    if running:
+        try:
+            shown = _instruct(masters, key_dir, insecure, timeout, running[0], {"do": "apply", "spec": data})
+            framework_id = shown["framework_id"]
+        except Unavailable:
+            if _services(masters, key_dir, insecure, timeout, spec.name):
+                raise
+            # It was being removed, and has ended just now.
+    if not framework_id:
+        spec.check_names()
+        framework_id = jobs.submit(jobs.Connection(masters, key_dir, insecure, timeout), Submission("service", data))
     print(framework_id, flush=True)
     if wait:
         _wait_until_updated(masters, key_dir, insecure, timeout, spec.name)
@@ -106,15 +104,13 @@ def list_services(
 ) -> None:
     """The services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look at
     mesos-actor tasks, and at their logs."""
-    rows = []
+    from mesos_actor.apps.cli.jobs import Connection, describe
+
+    rows: list[Row] = []
     for framework in _services(masters, key_dir, insecure, timeout, ""):
-        if framework["state"] == "active":
-            shown = _instruct(masters, key_dir, insecure, timeout, framework, {"do": "show"})
-            rows.append({**shown, "state": "removing" if shown.get("removing") else "active"})
-        else:
-            known = {"name": framework["name"], "framework_id": framework["framework_id"]}
-            known["away"] = away_text(framework)
-            rows.append({**known, "state": framework["state"], "copies": []})
+        shown = describe(Connection(masters, key_dir, insecure, timeout), framework)
+        state = "removing" if shown.get("removing") else "active"
+        rows.append({**shown, "copies": []} if "away" in shown else {**shown, "state": state})
     print_rows(rows, SERVICES, as_json, "no services; start one with: mesos-actor service apply FILE")
     for row in rows:
         for copy in row["copies"]:
@@ -292,26 +288,15 @@ def _instruct(
     masters: str, key_dir: str, insecure: bool, timeout: float, framework: Row, wanted: dict[str, Any]
 ) -> dict[str, Any]:
     """Send an instruction to a service and return its resulting state."""
-    if framework["state"] != "active":
+    if framework["state"] != "active" and "job" not in framework:
         fail(
             f"the scheduler of service {framework['name']} is {framework['state']}; on the host where it was applied, "
             f"start it again with: mesos-actor submit --resume {framework['framework_id']}; or end the service with: "
             f"mesos-actor teardown {framework['framework_id']}"
         )
-    from mesos_actor.protocol.ids import FrameworkId
-    from mesos_actor.protocol.messages.clients import Instruct
-    from mesos_actor.runtime.client import new_id, order
+    from mesos_actor.apps.cli.jobs import Connection, instruct
 
-    message = Instruct(
-        operation_id=new_id(),
-        framework_id=FrameworkId(framework["framework_id"]),
-        data=json.dumps(wanted).encode(),
-    )
-    answer = order(masters, key_dir, insecure, timeout, message)
-    shown = json.loads(answer.data)
-    if not isinstance(shown, dict):
-        fail(f"{framework['framework_id']} answered in words that a service does not use")
-    return shown
+    return instruct(Connection(masters, key_dir, insecure, timeout), framework["framework_id"], wanted)
 
 
 def weight(

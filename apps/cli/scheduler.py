@@ -1,4 +1,4 @@
-"""The process of one detached scheduler: `python -m mesos_actor.apps.cli.scheduler DIRECTORY`."""
+"""The process of one local batch scheduler: `python -m mesos_actor.apps.cli.scheduler DIRECTORY`."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from pathlib import Path
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.follow import FollowedBatch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import BatchSpec, batch_spec, service_spec
+from mesos_actor.actors.schedulers.specs import BatchSpec, batch_spec
 from mesos_actor.apps.cli.detached import OUTCOME_FILE, read_wanted
 from mesos_actor.apps.cli.saved_output import SavedOutput
 from mesos_actor.protocol.errors import MesosActorError
@@ -61,18 +60,9 @@ class _SavedBatch(_Ready, FollowedBatch):
         print(f"{status.task_id}: the rest of its {path} cannot be read {where}: {why}", file=sys.stderr)
 
 
-class _Service(_Ready, Service):
-    pass
-
-
-def _framework(kind: str, data: object, directory: Path) -> Framework:
-    framework: _Ready
-    if kind == "batch":
-        spec = batch_spec(data)
-        saved = any(group.stdout or group.stderr for group in spec.task)
-        framework = _SavedBatch(spec) if saved else _Batch(spec)
-    else:
-        framework = _Service(service_spec(data))
+def _framework(data: object, directory: Path) -> Batch:
+    spec = batch_spec(data)
+    framework = _SavedBatch(spec) if spec.saves_output else _Batch(spec)
     framework.directory = directory
     return framework
 
@@ -84,7 +74,8 @@ def main() -> int:
     directory = Path(sys.argv[1])
     try:
         wanted = read_wanted(directory)
-        framework = _framework(wanted["kind"], wanted["spec"], directory)
+        framework = _framework(wanted["spec"], directory)
+        framework.labels = {**framework.labels, **wanted.get("labels", {})}
         framework.hostname = socket.gethostname()  # the host on which `submit --resume` works
         run(
             framework,
@@ -96,10 +87,7 @@ def main() -> int:
     except MesosActorError as error:
         print(f"mesos-actor scheduler: {error}", file=sys.stderr)
         return 1
-    if isinstance(framework, Batch):
-        (directory / OUTCOME_FILE).write_text(framework.state.outcome)
-    elif isinstance(framework, Service) and framework.state.finished:
-        (directory / OUTCOME_FILE).write_text("removed")
+    (directory / OUTCOME_FILE).write_text(framework.state.outcome)
     return 0
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import time
 from functools import partial
@@ -104,18 +103,23 @@ def submit(
         str,
         typer.Option(
             metavar="ID",
-            help="Submit a batch anew that ended here, and run only what has not finished. With --mem 4GiB it has more "
+            help="Submit a batch anew that has ended, and run only what has not finished. With --mem 4GiB it has more "
             "memory, with --uri part.sh a mended file.",
         ),
     ] = "",
-    resume: Annotated[str, typer.Option(metavar="ID", help="Take up again a batch or service submitted here.")] = "",
+    resume: Annotated[
+        str, typer.Option(metavar="ID", help="Continue a batch or service whose local scheduler has stopped.")
+    ] = "",
+    local: Annotated[bool, typer.Option("--local", help="Run the scheduler on this host, not in the cluster.")] = False,
     given: Given,
     masters: Masters = "",
     key_dir: KeyDir = "",
     insecure: Insecure = False,
     timeout: Timeout = 30.0,
 ) -> None:
-    """Start a batch and return; prints its id. A scheduler process of its own goes on with it on this host.
+    """Start a batch and return; prints its id. The cluster runs the batch's scheduler.
+
+    A batch that saves output to this host (--stdout, --stderr) has a local scheduler, and depends on this host.
 
     \b
     Examples:
@@ -137,26 +141,27 @@ def submit(
         after = ["map"]
     """
     from mesos_actor.actors.schedulers.specs import batch_spec
-    from mesos_actor.apps.cli import detached
+    from mesos_actor.apps.cli import batches, spec_files
+    from mesos_actor.apps.cli.jobs import Connection
     from mesos_actor.apps.cli.local_files import with_local_files
-    from mesos_actor.runtime.client import query
 
+    cluster = Connection(masters, key_dir, insecure, timeout)
     by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
     if bool(resume) + bool(again) + (by_options or len(words or []) == 1) != 1:
         raise typer.BadParameter("give one FILE, or a command after --, or --again ID, or --resume ID")
     raw = b""
     if words == [FROM_INPUT] and not by_options:
-        raw = detached.read_file(Path(FROM_INPUT))
+        raw = spec_files.read_file(Path(FROM_INPUT))
         if not is_spec(raw):
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
     if resume:
         refuse_task_options(ctx, given)
         if after:
             raise typer.BadParameter("--after: a batch that is taken up again waits as before; leave it out")
-        print(detached.resume(resume, masters, key_dir, insecure, timeout))
+        print(batches.resume(cluster, resume, local))
         return
 
-    def start(data: Any) -> str:
+    def start(data: Any, predecessor: str = "") -> str:
         if after and isinstance(data, dict):
             data = {**data, "after": after if again else [*data.get("after", []), *after]}
         try:
@@ -165,21 +170,21 @@ def submit(
         except InvalidInput as error:
             raise (told_of_one(error, data, "submit") if by_options else error) from None
         for other, _ in spec.others():
-            if not query(masters, key_dir, insecure, timeout, "frameworks", {"framework_id": other}):
+            if not cluster.frameworks(framework_id=other):
                 raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
-        return detached.start("batch", data, masters, key_dir, insecure, timeout)
+        return batches.start(cluster, data, local or spec.saves_output, predecessor)
 
     if again:
         from mesos_actor.apps.cli.again import run_again
 
         changes = with_local_files(changed_fields(ctx, given))
-        print(run_again(again, start, changes, masters, key_dir, insecure, timeout))
+        print(run_again(cluster, again, start, changes))
     elif by_options:
         print(start(with_local_files(given(words or []))))
     else:
         refuse_task_options(ctx, given)
         file = Path((words or [""])[0])
-        print(start(detached.parse_spec(file, raw or detached.read_file(file))))
+        print(start(spec_files.parse_spec(file, raw or spec_files.read_file(file))))
 
 
 def wait(
@@ -195,8 +200,7 @@ def wait(
     """Wait until these batches have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
     when --for is over before.
 
-    When the scheduler of a batch has died, a line says so and names the command that takes it up again; the waiting
-    goes on.
+    If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
     """
     from mesos_actor.apps.cli.away import PATIENCE_S, away_s, away_text
     from mesos_actor.runtime.client import query
@@ -273,9 +277,8 @@ def kill(
 
 def _cancel(task: str, framework: str, masters: str, key_dir: str, insecure: bool, timeout: float) -> None:
     """Ask the task's batch to cancel the instance permanently."""
-    from mesos_actor.protocol.ids import FrameworkId
-    from mesos_actor.protocol.messages.clients import Instruct
-    from mesos_actor.runtime.client import new_id, order, query
+    from mesos_actor.apps.cli.jobs import Connection, instruct
+    from mesos_actor.runtime.client import query
 
     if not framework:
         rows = query(masters, key_dir, insecure, timeout, "tasks", {"task_id": task})
@@ -284,9 +287,7 @@ def _cancel(task: str, framework: str, masters: str, key_dir: str, insecure: boo
             found = f"frameworks {', '.join(frameworks)} have" if frameworks else "no framework has started"
             fail(f"{found} a task {task!r}; name the one that is meant with --framework")
         (framework,) = frameworks
-    wanted = json.dumps({"do": "cancel", "task": task}).encode()
-    answer = order(masters, key_dir, insecure, timeout, Instruct(new_id(), FrameworkId(framework), wanted))
-    shown = json.loads(answer.data)
+    shown = instruct(Connection(masters, key_dir, insecure, timeout), framework, {"do": "cancel", "task": task})
     told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
     print(f"{shown['instance']} {told.get(shown['state'], 'has ended already')}")
 

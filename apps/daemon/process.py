@@ -257,10 +257,15 @@ class Daemon:
         listeners = {"master": ("registry",), "agent": ("agent",), "both": ("registry", "agent")}[self.part.role]
         runtime.add_port("disk", DiskSpacePort(work_dir, self.reserve, low_bytes, tuple(map(local, listeners))))
 
+    def _transport(self) -> ZmqTransport:
+        assert self.transport is not None  # opened before any port starts
+        return self.transport
+
     def _add_master(self, runtime: Runtime) -> None:
         from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
         from mesos_actor.actors.master import Master
         from mesos_actor.apps.daemon.memory import return_long_blocks
+        from mesos_actor.apps.schedulers.port import SchedulersPort
 
         return_long_blocks()
         settings = self.config.master
@@ -269,6 +274,7 @@ class Daemon:
             return Master(settings, lambda: DrfAllocator(settings.max_outstanding_share_permille))
 
         runtime.add_port("registry", self._registry())
+        runtime.add_port("schedulers", SchedulersPort(self.keys, self._transport, self.config.log_json))
         runtime.spawn("master", master)
 
     def _registry(self) -> RegistryPort:
@@ -292,11 +298,7 @@ class Daemon:
     def _add_agent(self, runtime: Runtime, work_dir: Path) -> None:
         from mesos_actor.apps.daemon.agent_assembly import AgentAssembly
 
-        def transport() -> ZmqTransport:
-            assert self.transport is not None  # opened before any port starts
-            return self.transport
-
-        self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, transport)
+        self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, self._transport)
         self.agent.add_to(runtime, work_dir, self.keys, self._listen(self.part.port)[0])
 
     # -- running ----------------------------------------------------------------------------------------------------

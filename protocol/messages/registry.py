@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term
 from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 
 # -- records --------------------------------------------------------------------------------------------------------
@@ -57,6 +58,8 @@ class FrameworkRecord(Record, frozen=True):
     """The operation that admitted it: a repeated Subscribe gets the same id."""
     outcome: str = ""
     """The outcome that the framework reported, set on removal."""
+    job: Job | None = None
+    """Set if the cluster runs the framework's scheduler."""
 
 
 class WeightRecord(Record, frozen=True):
@@ -192,6 +195,29 @@ class RemoveFramework(Message, frozen=True):
     outcome: str = ""
 
 
+class CreateJob(Message, frozen=True):
+    """Admits a framework with the first chunk of its job, or makes `framework_id` a job. An existing job with the same
+    operation or unique name is returned unchanged, unless its submission is incomplete and has another digest."""
+
+    admit: AdmitFramework
+    job: Job
+    size_bytes: int
+    """The size of all chunks of the submission."""
+    framework_id: FrameworkId = FrameworkId("")
+
+
+class AppendToJob(Message, frozen=True):
+    """Appends a chunk to a job's log if the log ends at `index`, and drops the chunks before `first_index`."""
+
+    framework_id: FrameworkId
+    digest: str
+    index: int
+    chunk: bytes
+    first_index: int
+    max_bytes: int
+    """As in AdmitFramework."""
+
+
 class SetWeight(Message, frozen=True):
     """Sets a role's weight."""
 
@@ -215,10 +241,12 @@ Command = (
     | AdmitFramework
     | UpdateFramework
     | RemoveFramework
+    | CreateJob
+    | AppendToJob
     | SetWeight
     | CollectRecords
 )
-NEW_WORK = (AdmitAgent, AdmitFramework, SetWeight)
+NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight)
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened
 (an agent returned, a framework ended or disconnected), and are written as long as the disk reserve lasts."""
 

@@ -14,6 +14,7 @@ from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.raft.open_directory import Start
 from mesos_actor.raft.replica import Replica
 from mesos_actor.simulation.cluster.agents import DISK_BYTES, look_at_disk
+from mesos_actor.simulation.cluster.scheduler_processes import SimSchedulerProcesses
 from mesos_actor.simulation.world.disk_space import FakeDisk
 from mesos_actor.simulation.world.world import World
 
@@ -39,6 +40,9 @@ class SimMaster:
         self.host.add_port("registry", self._open)
         self.host.add_port("disk", lambda: FakeDisk(self._space, local("registry")))
         self.host.when_disk_changed = lambda: look_at_disk(self.host)
+        self.schedulers = SimSchedulerProcesses(world, self.host)
+        self.host.add_port("schedulers", lambda: self.schedulers)
+        self.host.when_down = lambda _kind: self.schedulers.close()
         self.host.spawn("master", make)
 
     def _space(self) -> Space:

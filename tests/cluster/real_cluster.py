@@ -227,10 +227,12 @@ class Cluster(ClusterProcesses):
         path.write_text(text)
         return str(path)
 
-    def batch(self, name: str, *, shell: str, group: str = "t", **fields: object) -> str:
+    def batch(self, name: str, *, shell: str, group: str = "t", local: bool = False, **fields: object) -> str:
         """Submit a batch of one group; its framework's id. The first task is `GROUP.0`."""
         task = {"name": group, "shell": shell, "cpus": 0.1, "mem": 16, **fields}
-        return self.ok("submit", self.file(f"{name}.json", json.dumps({"name": name, "task": [task]}))).strip()
+        return self.ok(
+            "submit", *["--local"] * local, self.file(f"{name}.json", json.dumps({"name": name, "task": [task]}))
+        ).strip()
 
     def logs(self) -> str:
         """What the masters and agents had to say, for the message of a test that fails."""

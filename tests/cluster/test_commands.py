@@ -111,7 +111,7 @@ def test_a_name_that_is_not_there_is_status_1_whatever_is_wanted_of_it(shared: C
 
 
 def test_teardown_ends_a_framework_and_its_tasks(shared: Cluster) -> None:
-    framework_id = shared.batch("torn", shell="echo $$; exec sleep 86404", group="torn")
+    framework_id = shared.batch("torn", shell="echo $$; exec sleep 86404", group="torn", local=True)
     shared.until_task("torn.0", "RUNNING")
     pid = int(until(lambda: shared.ok("logs", "torn.0"), "its process id"))
     assert shared.ok("teardown", framework_id) == f"{framework_id} is torn down\n"

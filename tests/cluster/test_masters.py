@@ -54,7 +54,7 @@ def test_the_leader_is_killed_while_tasks_run(masters: Masters, tmp_path: Path) 
     leader = masters.until_leader()
     masters.set_weight("ads", 2_500)
     away_spec = '{"name": "away", "failover_timeout": "1h", "task": [{"name": "a", "shell": "exec sleep 86409"}]}'
-    away = masters.ok("submit", masters.file("away.json", away_spec)).strip()
+    away = masters.ok("submit", "--local", masters.file("away.json", away_spec)).strip()
     masters.until_task("a.0", "RUNNING")
     for pid in masters.pids_with("cli.scheduler"):
         os.kill(pid, signal.SIGKILL)

@@ -53,13 +53,15 @@ def test_tasks_run_on_while_releases_change(bare: Cluster, before: Env, upgrade:
     old, new = (before, Env()) if upgrade else (Env(), before)
     master = bare.start_master(env=old)
     agent = bare.start_agent("h1", env=old)
-    framework_id = bare.batch("kept", shell=f"echo begin; {gate(tmp_path / 'go')}; echo end; exit 7", group="kept")
+    framework_id = bare.batch(
+        "kept", shell=f"echo begin; {gate(tmp_path / 'go')}; echo end; exit 7", group="kept", local=True
+    )
     task = bare.until_task("kept.0", "RUNNING")
 
     replace(bare, "master", master, new)
     until(lambda: [row["state"] for row in bare.rows("agents")] == ["active"], "the other release's agent has joined")
     assert bare.until_task("kept.0", "RUNNING")["agent_id"] == task["agent_id"]
-    bare.batch("between", shell="true", group="between")
+    bare.batch("between", shell="true", group="between", local=True)
     bare.until_task("between.0", "FINISHED")
 
     replace(bare, "h1", agent, new)

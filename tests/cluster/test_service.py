@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import subprocess
-import sys
 from typing import Any
 
 import pytest
@@ -66,34 +64,6 @@ def test_applied_several_times_at_once_it_is_one_service(shared: Cluster) -> Non
     assert len(ids) == 1
     assert [row["framework_id"] for row in shared.rows("frameworks", name="single")] == list(ids)
     shared.ok("service", "remove", "single")
-
-
-START = """
-import sys
-from pathlib import Path
-from mesos_actor.apps.cli import detached
-file, masters, keys = sys.argv[1:]
-print(detached.start("service", detached.read_spec(Path(file)), masters, keys, False, 30.0))
-"""
-"""Starts a service without looking whether there is one of its name."""
-
-
-def test_two_services_of_one_name_are_told_apart(shared: Cluster) -> None:
-    """As two hosts make them that apply the same at the same moment."""
-    file = spec(shared, "twice", instances=0)
-    start = [sys.executable, "-c", START, file, shared.masters, str(shared.key_dir)]
-    ids = [
-        subprocess.run(start, env=shared.environment(), capture_output=True, text=True, check=True).stdout.strip()
-        for _ in range(2)
-    ]
-    for command in (("scale", "twice", "1"), ("remove", "twice"), ("apply", file)):
-        ended = shared.cli("service", *command)
-        assert (ended.status, ended.out) == (1, ""), ended
-        assert f"there are 2 services 'twice': {', '.join(ids)}; " in ended.err
-        assert "mesos-actor teardown ID" in ended.err
-
-    shared.ok("teardown", ids[0])
-    shared.ok("service", "remove", "twice")
 
 
 def test_a_killed_copy_is_replaced(shared: Cluster) -> None:
@@ -163,20 +133,15 @@ def test_a_corrected_service_runs_at_once(shared: Cluster, broken: dict[str, Any
     until(lambda: shared.framework(framework_id)["state"] == "removed", "the service is gone")
 
 
-def test_a_service_is_taken_up_again_after_its_scheduler_was_killed(shared: Cluster) -> None:
+def test_the_cluster_restarts_a_killed_scheduler(shared: Cluster) -> None:
     framework_id = shared.ok("service", "apply", spec(shared, "orphan", instances=1)).strip()
     (copy,) = until_running(shared, framework_id, 1)["copies"]
-    directory = str(shared.home / ".local/state/mesos-actor/schedulers" / framework_id)
-    (scheduler,) = shared.pids_with(os.path.realpath(directory))
+    (scheduler,) = shared.pids_with("apps.schedulers.process service")
     os.kill(scheduler, signal.SIGKILL)
-    until(lambda: shared.framework(framework_id)["state"] == "disconnected", "the master has noticed")
-    away = shared.cli("service", "scale", "orphan", "2")
 
-    assert away.status == 1, away
-    assert f"mesos-actor submit --resume {framework_id}" in away.err
-    assert len(away.err.splitlines()) == 1
-    assert shared.ok("submit", "--resume", framework_id).strip() == framework_id
-    assert until_running(shared, framework_id, 1)["copies"][0]["task_id"] == copy["task_id"]
+    shared.ok("service", "scale", "orphan", "2")
+
+    assert until_running(shared, framework_id, 2)["copies"][0]["task_id"] == copy["task_id"]
     shared.ok("service", "remove", "orphan")
 
 

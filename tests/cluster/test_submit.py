@@ -92,9 +92,9 @@ def test_wait_works_from_another_home_with_the_same_keys(shared: Cluster, tmp_pa
     assert waiting.ended().status == 0
 
 
-def test_a_batch_goes_on_after_its_scheduler_was_killed(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_batch_moves_into_the_cluster_after_its_local_scheduler_was_killed(cluster: Cluster, tmp_path: Path) -> None:
     line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran; {gate(tmp_path / 'go')}"
-    framework_id = cluster.batch("long", shell=line, instances=3, cpus=2)
+    framework_id = cluster.batch("long", shell=line, instances=3, cpus=2, local=True)
     until(lambda: (tmp_path / "ran").exists() and len((tmp_path / "ran").read_text().split()) == 2, "two tasks run")
     (scheduler,) = cluster.pids_with("mesos_actor.apps.cli.scheduler")
     os.kill(scheduler, signal.SIGKILL)
@@ -107,6 +107,7 @@ def test_a_batch_goes_on_after_its_scheduler_was_killed(cluster: Cluster, tmp_pa
     assert remedy in cluster.ok("why", framework_id)
     until(lambda: remedy in waiting.err(), "`wait` names the command")
     assert cluster.ok(*remedy.split()[1:]).strip() == framework_id
+    assert not cluster.pids_with("mesos_actor.apps.cli.scheduler")
     (tmp_path / "go").touch()
     assert waiting.ended().out == f"{framework_id} finished\n"
     assert "--resume" not in cluster.ok("status")
@@ -114,7 +115,7 @@ def test_a_batch_goes_on_after_its_scheduler_was_killed(cluster: Cluster, tmp_pa
 
 
 def test_a_batch_whose_scheduler_runs_is_left_alone(shared: Cluster, tmp_path: Path) -> None:
-    framework_id = shared.batch("alone", shell=gate(tmp_path / "go"), group="alone")
+    framework_id = shared.batch("alone", shell=gate(tmp_path / "go"), group="alone", local=True)
     directory = shared.home / ".local/state/mesos-actor/schedulers" / framework_id
     before = {name: (directory / name).read_bytes() for name in ("spec.json", "ready.json")}
     ended = shared.cli("submit", "--resume", framework_id, "--masters", f"{shared.masters},127.0.0.1:1")
@@ -127,7 +128,7 @@ def test_a_batch_whose_scheduler_runs_is_left_alone(shared: Cluster, tmp_path: P
 
 
 def test_a_finished_batch_that_is_resumed_does_not_run_again(shared: Cluster, tmp_path: Path) -> None:
-    framework_id = shared.batch("once", shell=f"echo x >> {tmp_path}/ran")
+    framework_id = shared.batch("once", shell=f"echo x >> {tmp_path}/ran", local=True)
     assert shared.cli("wait", framework_id).status == 0
     ended = shared.cli("submit", "--resume", framework_id)
 
@@ -137,7 +138,9 @@ def test_a_finished_batch_that_is_resumed_does_not_run_again(shared: Cluster, tm
 
 def test_submit_without_a_master_leaves_no_scheduler(shared: Cluster) -> None:
     spec = json.dumps({"name": "lost", "task": [{"name": "t", "command": ["true"]}]})
-    ended = shared.cli("submit", "--masters", "127.0.0.1:1", "--timeout", "2", shared.file("lost.json", spec))
+    ended = shared.cli(
+        "submit", "--local", "--masters", "127.0.0.1:1", "--timeout", "2", shared.file("lost.json", spec)
+    )
 
     assert ended.status == 69, ended
     assert "no master took the framework in within 2 s" in ended.err

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import inspect
 
-from mesos_actor.protocol.messages import MESSAGES, agents, clients, executors, scheduler, watching
+from mesos_actor.protocol.messages import MESSAGES, agents, clients, executors, jobs, scheduler, watching
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import JUDGED, PASSED_ON
 from mesos_actor.protocol.messages.containers import FileData, ReadFile, WriteFile
@@ -22,7 +22,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
 )
 from mesos_actor.protocol.resources.bundle import Attribute, Resource
 
-MODULES = {module.__name__ for module in (agents, clients, executors, scheduler, watching)}
+MODULES = {module.__name__ for module in (agents, clients, executors, jobs, scheduler, watching)}
 FROM_OUTSIDE: list[type[Message]] = [cls for cls in MESSAGES.values() if cls.__module__ in MODULES]
 FROM_OUTSIDE += [ReadFile, WriteFile, FileData, StartExec, ReadExec, WriteExec, ControlExec, ExecResult]
 FROM_OUTSIDE += [AttachContainer, SignalContainer]

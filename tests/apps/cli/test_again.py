@@ -10,11 +10,14 @@ import pytest
 from mesos_actor.actors.schedulers.batch_state import BatchState
 from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.apps.cli import again
+from mesos_actor.apps.cli.batches import AGAIN_LABEL
+from mesos_actor.apps.cli.jobs import Connection
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.schedulers.test_batch_state import offer, status
 
+CLUSTER = Connection("", "", False, 1.0)
 FILES = [{"name": "old.py", "data": ""}, {"name": "same.py", "data": ""}]
 SPEC = {"name": "b", "after": ["other"], "task": [{"name": "t", "shell": "x", "instances": 3, "max_failures": 3}]}
 
@@ -39,16 +42,15 @@ def ended(state: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     batch.note_end(FrameworkId("other"), "finished")
     for task, end in zip(batch.place(offer()), ("FINISHED", "FAILED", "FINISHED"), strict=True):
         batch.note(status(task.task_id, TaskState[end]))
-    known = {"state": "removed"}
+    known = {"state": "removed", "labels": {}}
     monkeypatch.setattr(again, "read_wanted", lambda _: {"kind": "batch", "spec": spec})
     monkeypatch.setattr(again, "kept_by", lambda _: dict(batch.take_changes()))
-    monkeypatch.setattr(again, "query", lambda *_: [known])
     return known
 
 
 def test_only_the_rest_runs_with_what_it_lacked(ended: dict[str, Any]) -> None:
     changes = {"mem": "4GiB", "files": [{"name": "same.py", "data": "bmV3"}, {"name": "new.py", "data": ""}]}
-    spec = again.unfinished("x", changes, "", "", False, 1.0)
+    spec = again.unfinished(CLUSTER, {"x": ended}, "x", changes)
     (group,) = batch_spec(spec).task
 
     assert (group.chosen(), group.mem, spec["after"]) == ({1}, "4GiB", [])
@@ -61,25 +63,33 @@ def test_a_chain_of_batches_keeps_its_order(ended: dict[str, Any], state: Path) 
         (state / before).mkdir()
         (state / before / again.SUCCESSOR_FILE).write_text(after)
 
-    assert again.unfinished("x", {}, "", "", False, 1.0)["after"] == ["third:finished"]
+    assert again.unfinished(CLUSTER, {"x": ended}, "x", {})["after"] == ["third:finished"]
 
 
 def test_a_batch_that_still_runs_is_not_run_beside_itself(ended: dict[str, Any]) -> None:
     ended["state"] = "active"
 
     with pytest.raises(InvalidInput, match="the batch has not ended"):
-        again.unfinished("x", {}, "", "", False, 1.0)
+        again.unfinished(CLUSTER, {"x": ended}, "x", {})
 
 
 def test_the_same_line_twice_runs_nothing_twice(state: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of a batch that was run again before, only what is left of the newest one runs."""
-    monkeypatch.setattr(again, "unfinished", lambda name, *_: {"rest of": name})
+    monkeypatch.setattr(again, "unfinished", lambda cluster, known, name, changes: {"rest of": name})
+    monkeypatch.setattr(Connection, "frameworks", lambda _: [])
     ids = iter("bc")
     started: list[dict[str, Any]] = []
 
-    def start(data: dict[str, Any]) -> str:
+    def start(data: dict[str, Any], _predecessor: str) -> str:
         started.append(data)
         return next(ids)
 
-    assert [again.run_again("a", start, {}, "", "", False, 1.0) for _ in range(2)] == ["b", "c"]
+    assert [again.run_again(CLUSTER, "a", start, {}) for _ in range(2)] == ["b", "c"]
     assert started == [{"rest of": "a"}, {"rest of": "b"}]
+
+
+def test_another_principal_cannot_pose_as_a_successor(state: Path) -> None:
+    chain = (("a", "ann", ""), ("b", "bob", "a"), ("c", "ann", "a"))
+    known = {name: {"principal": owner, "labels": {AGAIN_LABEL: before}} for name, owner, before in chain}
+
+    assert again.newest_run(known, "a") == "c"

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.cli import detached
+from mesos_actor.apps.cli import batches, detached
+from mesos_actor.apps.cli.jobs import Connection
 from mesos_actor.protocol.errors import InvalidInput, StorageError, Unavailable
 
 WANTED = {"kind": "batch", "spec": {}, "masters": "a:1", "key_dir": "", "insecure": False}
@@ -36,9 +37,7 @@ def test_a_state_directory_that_cannot_be_made_is_named(tmp_path: Path, monkeypa
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "file"))
 
     with pytest.raises(StorageError, match=rf"{tmp_path}/file.*: Not a directory; .*XDG_STATE_HOME"):
-        detached.start("batch", {}, "", "", False, 1.0)
-    with pytest.raises(StorageError, match="XDG_STATE_HOME"), detached.service_lock("web", 1.0):
-        pass
+        detached.start({}, {}, "", "", False, 1.0)
 
 
 @pytest.mark.parametrize("name", ["spec.json.partial", "scheduler.log"])
@@ -46,7 +45,7 @@ def test_a_file_that_cannot_be_written_is_named(submitted: Path, name: str) -> N
     (submitted / name).mkdir()
 
     with pytest.raises(StorageError, match=rf"{submitted / name}: Is a directory; .*XDG_STATE_HOME"):
-        detached.resume("f-0001", "", "", False, 1.0)
+        batches.resume(Connection("", "", False, 1.0), "f-0001", is_local=True)
 
 
 def test_no_changed_byte_changes_what_is_run(submitted: Path) -> None:
@@ -68,7 +67,7 @@ def test_a_damaged_description_is_named(submitted: Path, content: str) -> None:
     (submitted / "spec.json").write_text(content)
 
     with pytest.raises(StorageError, match=r"spec\.json: is damaged"):
-        detached.resume("f-0001", "", "", False, 1.0)
+        batches.resume(Connection("", "", False, 1.0), "f-0001", is_local=True)
 
 
 def test_what_runs_is_not_resumed_and_not_touched(submitted: Path) -> None:
@@ -78,7 +77,7 @@ def test_what_runs_is_not_resumed_and_not_touched(submitted: Path) -> None:
         lock.flush()
         fcntl.flock(lock, fcntl.LOCK_EX)
         with pytest.raises(InvalidInput, match="--resume f-0001: its scheduler runs already, as process 4711"):
-            detached.resume("f-0001", "b:2", "", False, 1.0)
+            batches.resume(Connection("b:2", "", False, 1.0), "f-0001", is_local=True)
 
     assert before.items() <= {path.name: path.read_bytes() for path in submitted.iterdir()}.items()
 
@@ -87,17 +86,6 @@ def test_two_who_resume_it_at_once_wait_for_each_other(submitted: Path) -> None:
     with open(submitted / "resume.lock", "w+b") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         with pytest.raises(Unavailable, match=r"another `submit --resume f-0001` has not ended within 0\.1 s"):
-            detached.resume("f-0001", "", "", False, 0.1)
+            batches.resume(Connection("", "", False, 0.1), "f-0001", is_local=True)
 
     assert json.loads((submitted / "spec.json").read_text()) == WANTED
-
-
-def test_one_service_is_applied_by_one_at_a_time(home: Path) -> None:
-    with detached.service_lock("web", 1.0):
-        told = "another `service apply` of 'web' on this host has not ended within"
-        with pytest.raises(Unavailable, match=told), detached.service_lock("web", 0.1):
-            pass
-        with detached.service_lock("other", 0.1):
-            pass
-    with detached.service_lock("web", 0.1):
-        assert home.stat().st_mode & 0o777 == 0o700

@@ -11,7 +11,7 @@ import pytest
 
 from mesos_actor.actors.schedulers.batch_state import BatchState
 from mesos_actor.actors.schedulers.specs import batch_spec
-from mesos_actor.apps.cli import app, detached
+from mesos_actor.apps.cli import app, batches
 from mesos_actor.apps.cli.one_command import one_command
 from tests.actors.schedulers.test_batch_state import offer
 
@@ -60,7 +60,7 @@ def test_standard_input_has_commands_or_a_spec(
 ) -> None:
     started: list[Any] = []
     monkeypatch.setattr("sys.stdin", SimpleNamespace(buffer=io.BytesIO(text)))
-    monkeypatch.setattr(detached, "start", lambda kind, data, *_: started.append(data))
+    monkeypatch.setattr(batches, "start", lambda cluster, data, *_: started.append(data))
 
     with pytest.raises(SystemExit):
         app.run(["submit", *words, "-"])

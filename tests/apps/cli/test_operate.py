@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli import app, detached, operate
+from mesos_actor.apps.cli import app, jobs, operate
 from mesos_actor.apps.cli.operate import SERVICES, held_up
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.protocol.errors import Unavailable
@@ -90,7 +90,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr(client, "query", query)
     monkeypatch.setattr(client, "order", order)
-    monkeypatch.setattr(detached, "start", lambda *_: "c-0001")
+    monkeypatch.setattr(jobs, "submit", lambda *_: "c-0001")
     (tmp_path / "web.toml").write_text('name = "web"\nshell = "true"\n')
     with pytest.raises(SystemExit) as ended:
         app.run(["service", "apply", str(tmp_path / "web.toml")])

@@ -18,7 +18,7 @@ def test_a_batch_whose_output_could_not_be_saved_has_not_finished_well(tmp_path:
     group = {"name": "t", "command": ["x"], "instances": 2, "stdout": f"{tmp_path}/%a", "cpus": 0.1}
     if full:
         (tmp_path / "1").symlink_to("/dev/full")
-    batch = _framework("batch", {"name": "b", "task": [group]}, tmp_path)
+    batch = _framework({"name": "b", "task": [group]}, tmp_path)
     assert isinstance(batch, Batch)
     sim = cluster(agents=1, runs=lambda launch: Run(stdout=b"all"))
     mine = sim.add_framework(lambda: batch)

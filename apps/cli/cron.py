@@ -1,0 +1,153 @@
+"""Commands for cron jobs: cron apply|list|history|trigger|suspend|resume|remove."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows
+
+if TYPE_CHECKING:
+    from mesos_actor.apps.cli.jobs import Connection
+
+Name = Annotated[str, typer.Argument(help="The cron job's name.")]
+CRON_JOBS = (
+    Column("CRON JOB", "name"),
+    Column("STATE", "state"),
+    Column("SCHEDULE", lambda row: row.get("schedule", "")),
+    Column("NEXT", lambda row: row.get("next", "")),
+    Column("ACTIVE", lambda row: sum(not run["outcome"] for run in row["runs"]) if "runs" in row else "?", right=True),
+    Column("LAST", lambda row: next((run["outcome"] for run in reversed(row.get("runs", ())) if run["outcome"]), "")),
+)
+RUNS = (
+    Column("RUN", "run", right=True),
+    Column("SCHEDULED", lambda row: row["scheduled"] + " (manual)" * row["manual"]),
+    Column("BATCH", "framework_id"),
+    Column("ENDED", "ended"),
+    Column("OUTCOME", lambda row: row["outcome"] or ("active" if row["framework_id"] else "pending")),
+)
+
+
+def register(app: typer.Typer) -> None:
+    """Add this module's commands."""
+    cron = typer.Typer(help="Run a batch on a schedule: apply, list, history, trigger.", no_args_is_help=True)
+    for command in (apply, list_jobs, history, trigger, suspend, resume, remove):
+        cron.command(name="list" if command is list_jobs else None)(command)
+    app.add_typer(cron, name="cron")
+
+
+def apply(
+    file: Annotated[Path, typer.Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 30.0,
+) -> None:
+    """Create a cron job, or change the future runs of the one with this name; prints its framework's id.
+
+    \b
+    Example: mesos-actor cron apply report.toml        with report.toml:
+      name = "report"
+      schedule = "30 2 * * MON-FRI"
+      time_zone = "Europe/Berlin"
+      [[task]]
+      name = "build"
+      command = ["python3", "/srv/report.py"]
+    """
+    from mesos_actor.actors.jobs.submission import Submission
+    from mesos_actor.apps.cli import jobs
+    from mesos_actor.apps.cli.spec_files import read_spec
+
+    print(jobs.submit(jobs.Connection(masters, key_dir, insecure, timeout), Submission("cron", read_spec(file))))
+
+
+def list_jobs(
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """List the cron jobs, each with its next time and the outcome of its last run."""
+    from mesos_actor.apps.cli import jobs
+
+    cluster = jobs.Connection(masters, key_dir, insecure, timeout)
+    rows = [jobs.describe(cluster, framework) for framework in _cron_jobs(cluster)]
+    print_rows(rows, CRON_JOBS, as_json, "no cron jobs; create one with: mesos-actor cron apply FILE")
+    for row in rows:
+        if row.get("away") or row.get("problem"):
+            note(row.get("away") or f"{row['name']}: {row['problem']}")
+
+
+def history(
+    name: Name,
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """List the runs of a cron job, including skipped and missed ones. BATCH is an id for wait, tasks and logs."""
+    job = _instruct(name, "show", masters, key_dir, insecure, timeout)
+    print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or 'suspended'}")
+
+
+def trigger(
+    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
+) -> None:
+    """Start a run now, also of a suspended job. Exits with status 1 if the overlap policy skips the run."""
+    run = _instruct(name, "trigger", masters, key_dir, insecure, timeout)["runs"][-1]
+    if run["outcome"].startswith("skipped"):
+        fail(f"{name}: run {run['run']} {run['outcome']}")
+    print(f"{name}: run {run['run']} triggered")
+
+
+def suspend(
+    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
+) -> None:
+    """Start no scheduled runs until `cron resume`. Active runs continue."""
+    _instruct(name, "suspend", masters, key_dir, insecure, timeout)
+    print(f"{name}: suspended")
+
+
+def resume(
+    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
+) -> None:
+    """Follow the schedule again. Times that passed during the suspension are not run."""
+    print(f"{name}: next run at {_instruct(name, 'resume', masters, key_dir, insecure, timeout)['next']}")
+
+
+def remove(
+    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
+) -> None:
+    """Remove a cron job and its history. Active runs continue; end them with `teardown`."""
+    from mesos_actor.apps.cli.jobs import Connection
+    from mesos_actor.protocol.ids import FrameworkId
+    from mesos_actor.protocol.messages.scheduler import Teardown
+    from mesos_actor.runtime.client import new_id, order
+
+    cluster = Connection(masters, key_dir, insecure, timeout)
+    order(*cluster, Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
+    print(f"{name}: removed")
+
+
+def _cron_jobs(cluster: Connection, **match: str) -> list[Row]:
+    live = (row for row in cluster.frameworks(**match) if row["state"] != "removed")
+    return [row for row in live if row.get("job", {}).get("kind") == "cron"]
+
+
+def _id_of(cluster: Connection, name: str) -> str:
+    found = _cron_jobs(cluster, name=name)
+    if not found:
+        fail(f"there is no cron job {name!r}; see: mesos-actor cron list")
+    return str(found[0]["framework_id"])
+
+
+def _instruct(name: str, verb: str, masters: str, key_dir: str, insecure: bool, timeout_s: float) -> Row:
+    from mesos_actor.apps.cli import jobs
+
+    cluster = jobs.Connection(masters, key_dir, insecure, timeout_s)
+    return jobs.instruct(cluster, _id_of(cluster, name), {"do": verb})

@@ -1,0 +1,83 @@
+"""The program of a scheduler process, which a master's `schedulers` port starts."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import resource
+import signal
+import sys
+import time
+
+import msgspec
+
+from mesos_actor.actors.jobs.runner import SchedulerRunner
+from mesos_actor.apps.schedulers.port import ProcessConfig
+from mesos_actor.runtime.cron_schedule import CronSchedule
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop import Runtime, RuntimeSettings
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.transport.security import Keys
+from mesos_actor.transport.transport import Deliver, LinkLost
+from mesos_actor.transport.zmq import ZmqTransport
+
+NICENESS = 2
+"""Added to the master's niceness, so that the master gets more of a contended processor."""
+MAX_DATA_BYTES = 2 << 30
+"""The memory limit of a process (RLIMIT_DATA)."""
+WATCHDOG_S = 120
+"""SIGALRM ends a process whose loop is blocked this long. Normally its master, if alive, has killed it before."""
+CLOCK_STEP_S = 5.0
+"""A larger step of the wall clock, or a suspension of the host, restarts a process that runs cron jobs."""
+
+
+def _follow_wall_clock(runtime: Runtime, offset_s: float) -> None:
+    """Stop the runtime if the wall clock has jumped. Actors read that clock only at the start of their process."""
+    if abs(time.time() - time.monotonic() - offset_s) > CLOCK_STEP_S:
+        runtime.log.event("warning", "clock_stepped", {"text": "the wall clock has jumped; restarting cron schedulers"})
+        runtime.request_stop()
+    else:
+        asyncio.get_running_loop().call_later(CLOCK_STEP_S, _follow_wall_clock, runtime, offset_s)
+
+
+def _reset_watchdog() -> None:
+    signal.alarm(WATCHDOG_S)
+    asyncio.get_running_loop().call_later(WATCHDOG_S / 4, _reset_watchdog)
+
+
+async def _run(config: ProcessConfig, log: Log) -> None:
+    def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
+        keys = None if config.keys is None else Keys(*config.keys)
+        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost)
+
+    # A failed runner ends the process: a restarted one would not know which schedulers run.
+    settings = RuntimeSettings(slow_handler_ms=1_000)
+    runtime = Runtime(transport=transport, log=log, supervisor=Supervisor(intensity=0), settings=settings)
+    runtime.spawn("runner", lambda: SchedulerRunner(config.master, config.token, CronSchedule), restart="permanent")
+    async with runtime:
+        asyncio.get_running_loop().add_reader(sys.stdin, runtime.request_stop)
+        _reset_watchdog()
+        if config.kind == "cron":
+            _follow_wall_clock(runtime, time.time() - time.monotonic())
+        await runtime.wait()
+
+
+def main() -> None:
+    """Run schedulers until standard input closes."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C in the master's terminal is for the master
+    os.nice(NICENESS)
+    soft_bytes, hard_bytes = resource.getrlimit(resource.RLIMIT_DATA)
+    if not 0 <= soft_bytes <= MAX_DATA_BYTES:
+        resource.setrlimit(resource.RLIMIT_DATA, (MAX_DATA_BYTES, hard_bytes))
+    config = msgspec.json.decode(sys.stdin.buffer.readline(), type=ProcessConfig)
+    log = Log(json=config.log_json, level="warning")
+    gc.freeze()
+    try:
+        asyncio.run(_run(config, log))
+    finally:
+        log.close()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,153 @@
+"""Messages about jobs: the batches, services and cron jobs whose schedulers the cluster runs.
+
+A job is a framework with a log in its registry record. The log is a sequence of chunks, which the masters do not
+interpret. The leading master runs the schedulers in child processes, one per principal and kind of job.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many
+from mesos_actor.protocol.messages.values import FrameworkInfo
+
+MAX_CHUNK_BYTES = 512 << 10
+"""The size of one chunk, which must fit in a registry command together with a FrameworkInfo."""
+MAX_SUBMITTED_CHUNKS = 30
+"""The chunks of a new job, which must fit in one message."""
+MAX_CHUNKS = 4_000
+"""The chunks in the log of one job."""
+
+JobKind = Literal["batch", "service", "cron"]
+Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
+
+
+class Job(Value, frozen=True):
+    """The part of a framework's record that makes the framework a job."""
+
+    kind: JobKind
+    digest: str
+    """As in SubmitJob."""
+    submitted_chunks: int
+    """The number of chunks that must be written before the job can start."""
+    chunks: tuple[bytes, ...] = ()
+    next_index: int = 0
+    """The number of chunks written so far, including dropped ones."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the whole submission is stored."""
+        return self.next_index >= self.submitted_chunks
+
+    @property
+    def first_index(self) -> int:
+        """The index of `chunks[0]`."""
+        return self.next_index - len(self.chunks)
+
+
+# -- between a client and the master --------------------------------------------------------------------------------
+
+
+class SubmitJob(Message, frozen=True):
+    """Creates a job of the sender's principal. Answer: OperationResult with the framework id as data. Its reason is
+    `exists` if nothing was created because a service or cron job has this name."""
+
+    operation_id: Id[OperationId]
+    """A principal gets one job per id, for as long as the registry remembers the job."""
+    kind: JobKind
+    info: FrameworkInfo
+    chunks: Annotated[tuple[Chunk, ...], Meta(min_length=1, max_length=MAX_SUBMITTED_CHUNKS)]
+    digest: Id[str]
+    """A hash of the chunks, so that the chunks of two submissions are never mixed."""
+    framework_id: Id[FrameworkId] = FrameworkId("")
+    """A disconnected framework that becomes the job and keeps its tasks; empty: admit a new framework."""
+
+
+class ReadJob(Message, frozen=True):
+    """Reads the log of a job, for its owner. Answer: OperationResult with a msgpack JobPage as data."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    index: int = 0
+
+
+class JobPage(Value, frozen=True):
+    """Consecutive chunks of a job's log. The next page or write starts at `next_index`."""
+
+    chunks: tuple[bytes, ...]
+    next_index: int
+    has_more: bool
+
+
+# -- between a scheduler process and its master ---------------------------------------------------------------------
+
+
+class WriteJob(Message, frozen=True):
+    """Appends a chunk to a job's log, for the job's current scheduler only. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    index: int
+    chunk: Chunk
+    first_index: int = 0
+    """Chunks before this index are dropped."""
+
+
+class PollJobs(Message, frozen=True):
+    """The heartbeat of a scheduler process. Answer: AssignJobs."""
+
+    token: Id[str]
+    """As in StartSchedulers."""
+    ended: Few[tuple[int, Id[str]]] = ()
+    """(epoch, reason) of the assigned schedulers that have ended."""
+
+
+class AssignJobs(Message, frozen=True):
+    """Lists all schedulers that a process must run, as (epoch, job). An epoch identifies one start of a scheduler."""
+
+    sequence: int
+    """Increases with each message, so that a delayed list is ignored."""
+    jobs: Many[tuple[int, Id[FrameworkId]]] = ()
+
+
+def scheduler_mailbox(epoch: int) -> str:
+    """Return the mailbox name of the scheduler with this epoch."""
+    return f"job-{epoch}"
+
+
+# -- within one process ---------------------------------------------------------------------------------------------
+
+
+class StartSchedulers(Message, frozen=True):
+    """Starts a scheduler process with the rights of `principal`. The secret `token` identifies the process."""
+
+    token: Id[str]
+    principal: Id[Principal]
+    kind: JobKind
+
+
+class StopSchedulers(Message, frozen=True):
+    """Kills the scheduler process with this token."""
+
+    token: Id[str]
+
+
+class SchedulersExited(Message, frozen=True):
+    """A scheduler process has exited without being stopped, or could not be started."""
+
+    token: Id[str]
+    text: Id[str]
+
+
+class StopScheduler(Message, frozen=True):
+    """Stops the actor of a scheduler that is no longer assigned."""
+
+
+class SchedulerEnded(Message, frozen=True):
+    """The sender, the actor of a scheduler, has ended for this reason."""
+
+    text: Id[str]

@@ -1,0 +1,60 @@
+"""Registry rules for jobs: unique names, appending to a job's log, and what is kept after a job's end."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from mesos_actor.protocol.messages.jobs import MAX_CHUNKS, Job
+from mesos_actor.protocol.messages.registry import AppendToJob, CreateJob, FrameworkRecord
+from mesos_actor.raft.registry_records import RegistryState
+
+ADMISSION_PERCENT = 75
+"""The part of a principal's space that new jobs may fill. The rest is for the state of its running jobs."""
+
+
+def existing_record(state: RegistryState, command: CreateJob) -> FrameworkRecord | None:
+    """Return the framework that the command refers to by id, operation or unique name; None if it needs a new one."""
+    info, kind = command.admit.info, command.job.kind
+    known = command.framework_id or state.by_operation.get(state.operation(info, command.admit.operation_id))
+    if known:
+        return state.frameworks.get(known)
+    if kind == "batch":
+        return None
+    named = (one for one in state.frameworks.values() if not one.removed and one.info.name == info.name)
+    jobs = (one for one in named if one.job is not None and one.job.kind == kind)
+    return min(jobs, key=lambda one: one.framework_id, default=None)
+
+
+def admission_error(state: RegistryState, command: CreateJob) -> str | None:
+    """Why the principal has no room for the whole submission, or None."""
+    principal, max_bytes = command.admit.info.principal, command.admit.max_bytes * ADMISSION_PERCENT // 100
+    account = state.accounts.of.get(principal)
+    used_bytes = 0 if account is None else account.live_bytes
+    if used_bytes + command.size_bytes <= max_bytes:
+        return None
+    return (
+        f"The frameworks of '{principal}' take {used_bytes} bytes of the registry, and this job has "
+        f"{command.size_bytes}; jobs are admitted up to {max_bytes} (see max_registry_bytes_per_principal): wait for "
+        "other jobs to end, or send fewer files with this one"
+    )
+
+
+def appended(job: Job, command: AppendToJob) -> Job | str:
+    """Return the job with the command's chunk, or why the chunk is refused. A repeated command changes nothing."""
+    if command.digest != job.digest:
+        return "Another submission of this job has replaced this one; submit again"
+    if command.index == job.next_index - 1 and job.chunks[-1:] == (command.chunk,):
+        return job
+    if command.index != job.next_index:
+        return f"index {command.index} is not the end of the job's log, {job.next_index}; read the log again"
+    chunks = (*job.chunks[max(0, command.first_index - job.first_index) :], command.chunk)
+    if len(chunks) > MAX_CHUNKS:
+        return f"The job's log has {MAX_CHUNKS} chunks, the most it may; compact it"
+    return replace(job, chunks=chunks, next_index=job.next_index + 1)
+
+
+def after_removal(job: Job | None, outcome: str) -> Job | None:
+    """Return the job of a removed framework. Only an unfinished batch keeps its log, for `submit --again`."""
+    if job is None or (job.kind == "batch" and outcome != "finished"):
+        return job
+    return replace(job, chunks=())

@@ -5,8 +5,6 @@ from __future__ import annotations
 from datetime import datetime
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from cronsim import CronSim, CronSimError
-
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import shown
 
@@ -38,6 +36,8 @@ class CronSchedule:
 
     def next_s(self, after_s: int) -> int:
         """Return the first time after `after_s`. Raises InvalidInput if there is none."""
+        from cronsim import CronSim, CronSimError  # not imported for batches and services
+
         try:
             for time in CronSim(self._expression, datetime.fromtimestamp(after_s, self._zone)):
                 # Within an hour that the clocks repeat, the first results can be from the hour's first pass.

@@ -9,7 +9,6 @@ from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.apps.cli import detached, jobs
 from mesos_actor.apps.cli.jobs import Connection
 from mesos_actor.protocol.errors import InvalidInput, NotFound
-from mesos_actor.protocol.ids import id_error
 
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
@@ -30,9 +29,7 @@ def resume(cluster: Connection, framework_id: str, is_local: bool) -> str:
     try:
         directory = detached.submitted(framework_id, "--resume")
     except NotFound as error:
-        if not id_error(framework_id) and any("job" in row for row in cluster.frameworks(framework_id=framework_id)):
-            raise InvalidInput(f"--resume {framework_id}: the cluster runs its scheduler; nothing is needed") from error
-        raise
+        raise NotFound(f"{error} with a local scheduler; the cluster restarts its own schedulers itself") from None
     with detached.stopped(directory, framework_id, *cluster) as wanted:
         if wanted["kind"] == "batch" and (is_local or batch_spec(wanted["spec"]).saves_output):
             return detached.restart(directory, wanted, cluster.timeout_s)

@@ -16,6 +16,8 @@ from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, U
 ARGUMENTS: dict[str, tuple[str, ...]] = {
     "attach": ("task",),
     "signal": ("task", "HUP"),
+    "cron apply": ("@cron",),
+    **{f"cron {verb}": ("name",) for verb in ("history", "trigger", "suspend", "resume", "remove")},
     "exec": ("task", "true"),
     "gone": ("agent",),
     "kill": ("task",),
@@ -37,6 +39,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
 """What a command must be given beside its options; `@` is a file."""
 FILES = {
     "@service": '{"name": "s", "command": ["true"]}',
+    "@cron": '{"name": "c", "schedule": "@daily", "task": [{"name": "t", "command": ["true"]}]}',
     "@batch": '{"name": "b", "task": [{"name": "t", "command": ["true"]}]}',
 }
 

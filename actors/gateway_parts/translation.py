@@ -10,8 +10,10 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_of, check_status_json
+from mesos_actor.actors.gateway_parts.discovery import discovery_of
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId, id_error
+from mesos_actor.protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
 from mesos_actor.protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     UNLIMITED,
@@ -153,7 +155,7 @@ def attributes_json(attributes: Attributes) -> list[Json]:
 
 def url_json(host: str, address: str, port: int) -> Json:
     """Return the mesos.v1.URL of an agent. The IP address is taken from its actor's `address`."""
-    ip = address.removeprefix("tcp://").rpartition("/")[0].rpartition(":")[0].strip("[]")
+    ip = host_of(Address(address))
     return {"scheme": "http", "address": {"hostname": host, "ip": ip, "port": port}, "path": "/slave(1)"}
 
 
@@ -183,8 +185,6 @@ def task_of(info: Json) -> Task:
     """Convert a mesos.v1.TaskInfo. Raises InvalidInput if the task is invalid or needs an unsupported feature."""
     if ("command" in info) == ("executor" in info):
         raise InvalidInput("Task should have at least one (but not both) of CommandInfo or ExecutorInfo present")
-    if "health_check" in info or "check" in info:
-        raise InvalidInput("Task uses a health check or a check, which this cluster does not make yet")
     resources = resources_of(info.get("resources", ()))
     if not resources and "command" in info:
         raise InvalidInput("Task uses no resources")
@@ -199,11 +199,14 @@ def task_of(info: Json) -> Task:
         command=command_of(info["command"], info.get("container")) if "command" in info else None,
         executor=executor_of(info["executor"]) if "executor" in info else None,
         name=info["name"],
+        discovery=discovery_of(info["discovery"]) if "discovery" in info else None,
         data=info.get("data", b""),
         kill_grace_ms=DEFAULT_KILL_GRACE_MS if grace is None else duration_ms(grace),
         max_completion_ms=duration_ms(info["max_completion_time"]) if "max_completion_time" in info else 0,
         labels=labels_of(info),
         limits=limits_of(info.get("limits", {})),
+        health_check=check_of(info, "health_check"),
+        check=check_of(info, "check"),
     )
 
 
@@ -335,8 +338,10 @@ def status_json(status: Status, has: Capabilities) -> Json:
     found["timestamp"] = status.timestamp_us / 1_000_000
     if status.healthy is not None:
         found["healthy"] = status.healthy
+    if status.check_status is not None:
+        found["check_status"] = check_status_json(status.check_status)
     found["source"] = f"SOURCE_{status.source}"
-    reason = REASONS.get(status.reason, status.reason)
+    reason = CHECK_REASONS.get(status.changed_check) or REASONS.get(status.reason, status.reason)
     if reason:
         found["reason"] = f"REASON_{reason}"
     if status.update_id:

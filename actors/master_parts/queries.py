@@ -18,6 +18,7 @@ from msgspec.structs import asdict, replace
 
 from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
+from mesos_actor.actors.master_parts import endpoints
 from mesos_actor.actors.master_parts.agent_conditions import lasting, obstacles
 from mesos_actor.actors.master_parts.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.entries import AgentEntry, FrameworkEntry, TaskEntry
@@ -27,6 +28,7 @@ from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
 from mesos_actor.protocol.messages.values import Condition, TaskSummary
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
+from mesos_actor.protocol.task_state import TaskState
 
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""
@@ -88,7 +90,8 @@ def answer(view: View, query: Query) -> QueryResult | str:
         scanned += work
         row = build() if build is not None else None
         if row is not None and (
-            query.what == "why" or all(_text(row.get(key)) == value for key, value in query.match.items())
+            query.what in ("why", "endpoints")
+            or all(_text(row.get(key)) == value for key, value in query.match.items())
         ):
             rows.append(_encoded(row))
             size += len(rows[-1])
@@ -359,6 +362,7 @@ def task_row(view: View, task: TaskEntry) -> Row:
         "name": task.summary.name,
         "role": task.role,
         "state": task.state.value,
+        "healthy": task.healthy if task.state is TaskState.RUNNING else None,
         "reason": reason,
         "message": message,
         "resources": amounts(task.resources),
@@ -483,6 +487,7 @@ _SOURCES: dict[str, tuple[Callable[[View, Mapping[str, str], Any], Iterable[Cand
     "frameworks": (_frameworks, _number_place),
     "tasks": (_tasks, _task_place),
     "offers": (_offers, _offer_place),
+    "endpoints": (lambda view, match, at: endpoints.candidates(view.cluster, view.term, match, at), endpoints.position),
     "roles": (_roles, str),
     "why": (_why, _number_place),
 }

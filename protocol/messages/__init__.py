@@ -12,8 +12,10 @@ from types import ModuleType
 from mesos_actor.protocol.messages import (
     agent_api,
     agents,
+    checks,
     clients,
     containers,
+    discovery,
     exec_sessions,
     executors,
     gateway,
@@ -35,6 +37,7 @@ _MODULES: tuple[ModuleType, ...] = (
     agents,
     executors,
     containers,
+    discovery,
     registry,
     raft,
     clients,
@@ -45,6 +48,7 @@ _MODULES: tuple[ModuleType, ...] = (
     http,
     gateway,
     agent_api,
+    checks,
     exec_sessions,
 )
 

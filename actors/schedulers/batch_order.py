@@ -43,6 +43,8 @@ class Kept(msgspec.Struct, frozen=True, array_like=True):
     """Consecutive losses."""
     agent_losses: int = 0
     """How many of those losses included the loss of the agent."""
+    awaits_retry: bool = False
+    """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
 
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
@@ -75,6 +77,7 @@ class Group:
         "remaining",
         "resources",
         "result",
+        "retries",
         "running",
         "same_index",
         "skipped",
@@ -99,6 +102,8 @@ class Group:
         self.given_up = False
         #: Indexes that may be launched now, subject to `max_running`.
         self.ready: deque[int] = deque()
+        #: Indexes that awaited a retry when the scheduler started.
+        self.retries: list[int] = []
         #: Numbers of instances that have not ended, that failed, and that were skipped.
         self.remaining = spec.instances
         self.failed = self.skipped = 0
@@ -205,6 +210,7 @@ class BatchOrder:
     def _open(self, group: Group) -> None:
         """Mark the unlaunched instances ready; with `same-index`, only those that wait for no other instance."""
         group.opened, name = True, group.spec.name
+        group.ready.extend(group.retries)
         waiting = (index for index in range(group.spec.instances) if (name, index) not in self.instances)
         if not group.same_index:
             group.ready.extend(waiting)

@@ -110,6 +110,8 @@ class BatchState(BatchOrder):
             self.instances[instance] = record
             if record.state in OVER:
                 self.count(group, record)
+            elif record.awaits_retry:
+                group.retries.append(instance[1])
             else:
                 task_id = self._task_id(instance, record.attempt)
                 self.running[task_id] = instance
@@ -284,7 +286,7 @@ class BatchState(BatchOrder):
         self.unsettled = self.unsettled or (group.given_up and not group.running)
         if group.ready and group.spec.max_running:
             self.returned += 1  # there is room for another one
-        self.keep(instance, record)
+        self.keep(instance, record if record.state in OVER else msgspec.structs.replace(record, awaits_retry=True))
         if record.state in OVER:
             self.over(instance, record, why)
 

@@ -309,7 +309,8 @@ def test_an_instance_that_is_always_lost_fails_the_batch() -> None:
         batch.note(status(task, TaskState.GONE))
     batch = state({"name": "t"}, kept=dict(batch.take_changes()))  # a restart forgets no loss
     assert batch.outcome == ""
-    batch.note(status(TaskId(f"t.0.{MAX_LOSSES - 1}"), TaskState.GONE))
+    (task,) = batch.place(offer())
+    batch.note(status(task, TaskState.GONE))
 
     assert batch.outcome.startswith(f"failed: t[0] was lost {MAX_LOSSES + 1} times in a row; last GONE")
 
@@ -323,7 +324,7 @@ def test_a_task_under_which_agents_are_lost_does_not_travel_on() -> None:
         batch.note(status(task, TaskState.DROPPED))  # it never ran there
     batch = BatchState(batch.spec, dict(batch.take_changes()))
     assert batch.outcome == ""
-    last = next(iter(batch.running))
+    (last,) = batch.place(offer())
     batch.note(msgspec.structs.replace(status(last, TaskState.UNREACHABLE), agent_id=AgentId("c-S7")))
 
     assert batch.outcome.startswith("failed: t[0] is not launched again: 3 agents in a row were lost while they ran it")
@@ -348,3 +349,14 @@ def test_a_batch_may_go_on_whatever_becomes_of_its_agents() -> None:
         batch.note(status(task, TaskState.UNREACHABLE))
 
     assert batch.waiting()
+
+
+def test_a_failure_that_is_reported_again_after_a_restart_counts_once() -> None:
+    spec = batch_spec({"name": "b", "task": [{"name": "t", "shell": "x", "retries": 1}]})
+    before = BatchState(spec)
+    (task,) = before.place(offer())
+    before.note(status(task.task_id, TaskState.FAILED))
+    after = BatchState(spec, dict(before.take_changes()))
+    after.note(status(task.task_id, TaskState.FAILED))
+
+    assert [task.task_id for task in after.place(offer())] == ["t.0.1"]

@@ -5,6 +5,8 @@ frameworks are "in doubt", and while it has any, so are its new frameworks: a th
 resources than one. Frameworks in doubt take turns: only one at a time gets an offer, and only one offer. Silent and new
 frameworks wait in separate queues. Each turn without an answer doubles the delay of its queue. An answer clears the
 doubt about the framework and resets that delay. So a new framework is served at once even if another one hangs.
+A framework that gets no offer in its turn, for example because it suppresses offers, passes the turn on and keeps its
+right to one offer.
 
 **Returned offers.** A framework that declines everything without a filter, or revives and uses nothing, gets the same
 offers again at once, a few times. After that the pauses grow until it launches a task.
@@ -14,7 +16,7 @@ Pure: the master reports events and asks which frameworks must wait. (Binary exp
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import FrameworkId, Principal
@@ -22,6 +24,8 @@ from mesos_actor.protocol.ids import FrameworkId, Principal
 FIRST_PAUSE_US = 5_000_000
 MAX_PAUSE_US = 300_000_000
 """The longest pause between two turns of a principal's frameworks in doubt."""
+IDLE_TURN_US = 250_000
+"""How long a framework without an offer keeps its turn while others wait."""
 FREE_RETURNS = 10
 """How often a framework may return everything and be offered it again without a pause."""
 FIRST_REST_US = 10_000
@@ -49,13 +53,16 @@ class Line:
 class PrincipalBackoff:
     """The back-off state of one principal."""
 
-    __slots__ = ("new", "silent", "turn", "turn_is_new", "until_us")
+    __slots__ = ("idle", "new", "silent", "turn", "turn_check_us", "turn_is_new", "until_us")
 
     def __init__(self) -> None:
         self.new, self.silent = Line(), Line()
         #: the framework whose turn it is; empty if none
         self.turn = FrameworkId("")
         self.turn_is_new = False
+        self.turn_check_us = 0
+        #: frameworks that passed their turn on without an offer
+        self.idle: set[FrameworkId] = set()
         #: retain the state until then, even with empty queues: a silent framework may return under another name
         self.until_us = 0
 
@@ -64,6 +71,7 @@ class PrincipalBackoff:
         return framework in self.new.waiting or framework in self.silent.waiting
 
     def drop(self, framework: FrameworkId) -> None:
+        self.idle.discard(framework)
         self.new.waiting.pop(framework, None)
         self.silent.waiting.pop(framework, None)
         if self.turn == framework:
@@ -105,7 +113,9 @@ class OfferBackoff:
     def is_backed_off(self, framework: FrameworkId, principal: Principal) -> bool:
         """Whether the framework is limited to at most one offer at a time."""
         backoff = self._backoffs.get(principal)
-        return backoff is not None and (framework == backoff.turn or backoff.holds(framework))
+        return backoff is not None and (
+            framework == backoff.turn or framework in backoff.idle or backoff.holds(framework)
+        )
 
     def may_have(self, framework: FrameworkId, principal: Principal) -> bool:
         """Whether the framework may receive offers now."""
@@ -194,15 +204,21 @@ class OfferBackoff:
 
     # -- what is due
 
-    def due(self, now_us: int) -> list[FrameworkId]:
+    def due(self, now_us: int, has_offer: Callable[[FrameworkId], object] = lambda _: True) -> list[FrameworkId]:
         """The frameworks that may receive offers again from now on."""
         found = [framework for framework, until_us in self._rests.items() if until_us <= now_us]
         for framework in found:
             del self._rests[framework]
         for principal, backoff in list(self._backoffs.items()):
+            if backoff.turn and backoff.turn_check_us <= now_us:
+                backoff.turn_check_us = now_us + IDLE_TURN_US
+                if not has_offer(backoff.turn):
+                    backoff.idle.add(backoff.turn)
+                    backoff.turn = FrameworkId("")
             for line in (backoff.new, backoff.silent) if not backoff.turn else ():
                 if line.waiting and line.next_us <= now_us:
                     backoff.turn, backoff.turn_is_new = line.waiting.popitem()[0], line is backoff.new
+                    backoff.turn_check_us = now_us + IDLE_TURN_US
                     found.append(backoff.turn)
                     break
             if not (backoff.turn or backoff.new.waiting or backoff.silent.waiting) and backoff.until_us <= now_us:
@@ -216,4 +232,6 @@ class OfferBackoff:
             if not backoff.turn:
                 lines = [line.next_us for line in (backoff.new, backoff.silent) if line.waiting]
                 times.append(min(lines, default=backoff.until_us))
+            elif backoff.new.waiting or backoff.silent.waiting:
+                times.append(backoff.turn_check_us)
         return min(times, default=None)

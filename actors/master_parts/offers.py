@@ -114,7 +114,7 @@ class Offers:
 
     @timer("backoff")
     def pause_ended(self, ctx: Context, _rest: str) -> None:
-        for framework_id in self.backoff.due(ctx.now_us):
+        for framework_id in self.backoff.due(ctx.now_us, self.outstanding.of_framework):
             self.settle_offers(ctx, self.cluster.frameworks[framework_id])
             self.want_allocation(ctx)
         self.watch_backoff(ctx)

@@ -114,3 +114,13 @@ def test_who_gives_everything_back_at_once_is_served_later_and_later_until_it_us
     assert rests[-1] == MAX_REST_US
     backoff.used(A)
     assert not backoff.returned(A, 0)
+
+
+def test_frameworks_that_want_no_offers_do_not_block_the_others() -> None:
+    backoff = silent()
+    while not backoff.may_have(CROWD[0], BOB):
+        now_us = backoff.next_us()
+        assert now_us is not None and now_us <= 2 * FIRST_PAUSE_US
+        backoff.due(now_us, has_offer=lambda _: False)
+
+    assert all(backoff.is_backed_off(framework, BOB) for framework in CROWD)

@@ -38,10 +38,12 @@ def _of_type(kind: inspect.Type) -> st.SearchStrategy[Any]:
             return st.one_of(st.none(), _INTEGER, _TEXT)
         case inspect.EnumType(cls):
             return st.sampled_from(list(cls))
+        case inspect.LiteralType(values):
+            return st.sampled_from(values)
         case inspect.UnionType(types):
             return st.one_of([_of_type(t) for t in types])
         case inspect.VarTupleType(item_type):
-            return st.lists(_of_type(item_type), max_size=_MAX_ITEMS).map(tuple)
+            return st.lists(_of_type(item_type), min_size=kind.min_length or 0, max_size=_MAX_ITEMS).map(tuple)
         case inspect.TupleType(item_types):
             return st.tuples(*[_of_type(t) for t in item_types])
         case inspect.DictType(key_type, value_type):

@@ -182,7 +182,7 @@ class Cron(Framework):
         run = self.runs.get(int(result.operation_id))
         if run is None or run.outcome:
             return
-        row = json.loads(result.rows[0]) if result.rows else {"state": "removed"}
+        row: dict[str, Any] = json.loads(result.rows[0]) if result.rows else {"state": "removed"}
         before = self.active()
         if row["state"] == "removed":
             self._end(run, row.get("outcome") or "ended with an unknown outcome", row.get("since_us", 0) // 1_000_000)

@@ -13,9 +13,9 @@ from mesos_actor.apps.cli import jobs
 from mesos_actor.apps.cli.batches import AGAIN_LABEL
 from mesos_actor.apps.cli.detached import disk_errors, kept_by, locked, read_wanted, submitted
 from mesos_actor.apps.cli.jobs import Connection
-from mesos_actor.apps.cli.output import Row
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.runtime.client import Row
 
 SUCCESSOR_FILE = "successor"
 NOTHING_LEFT = "every instance has finished, or was ended for good; to run it anew, submit it"

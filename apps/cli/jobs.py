@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from mesos_actor.apps.cli.away import away_text
-from mesos_actor.apps.cli.output import Row, fail, note
+from mesos_actor.apps.cli.output import fail, note
 from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.jobs import JobPage, ReadJob, SubmitJob
 from mesos_actor.runtime import client
+from mesos_actor.runtime.client import Row
 
 if TYPE_CHECKING:
     from mesos_actor.actors.jobs.submission import Submission
@@ -86,7 +87,7 @@ async def _started(opened: client.Client, framework_id: str) -> Row:
         await asyncio.sleep(POLL_INTERVAL_S)
 
 
-def is_starting(framework: Row) -> bool:
+def is_starting(framework: Mapping[str, Any]) -> bool:
     """Whether the framework is a job whose scheduler the cluster starts or restarts."""
     return framework["state"] == "disconnected" and bool(framework.get("job", {}).get("complete"))
 
@@ -112,7 +113,7 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
         return answer
 
 
-def describe(cluster: Connection, framework: Row) -> Row:
+def describe(cluster: Connection, framework: Mapping[str, Any]) -> Row:
     """Return the scheduler's answer to `show`. If there is none, return a row whose `away` says why."""
     known = {field: framework[field] for field in ("name", "framework_id", "state")}
     if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):

@@ -24,6 +24,7 @@ from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.checks import StopChecks
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, Update
 from mesos_actor.protocol.messages.values import Status, TaskReport
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -64,6 +65,7 @@ class StatusUpdates:
         self._unheard: deque[TaskReport] = deque(maxlen=MAX_UNHEARD)
         #: reports of such tasks since the agent last registered
         self.unasked = 0
+        self._has_registered = False
         self.streams = streams
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()
@@ -106,6 +108,7 @@ class StatusUpdates:
             exit_status=outcome.exit_status,
             signal=outcome.signal,
             statistics=outcome.statistics,
+            group_executor=run.task.group_executor,
         )
         if stream.checks is not None:
             status = replace(status, changed_check=changed_check)
@@ -117,6 +120,8 @@ class StatusUpdates:
     def record(self, ctx: Context, stream: Stream, status: Status, name: str = "", run: TaskRun | None = None) -> None:
         """Persist a new status of a stream, then forward it in order. `run` is the task, if this agent has it."""
         self.counts[status.state] += 1
+        if run is not None and run.killed_by == DRAIN and status.state is TaskState.KILLED:
+            status = replace(status, killed_by=DRAIN)  # the next leader would not know
         update = self.streams.add(stream, status, ctx.now_us, name)
         if run is not None and stream.terminal:
             if run.killed_by and status.state is TaskState.KILLED:
@@ -290,8 +295,12 @@ class StatusUpdates:
     def resume(self, ctx: Context) -> None:
         """Send all unacknowledged updates after the agent has registered."""
         self._send(ctx, self.streams.resume(ctx.now_us))
-        self.unasked = 0
+        self.unasked, self._has_registered = 0, True
         self._tell_unheard(ctx)
+
+    def sent_reports(self) -> int:
+        """Return the value of `RegisterAgent.reports`. A restart or a full queue may have dropped unsent reports."""
+        return self.unasked if self._has_registered and len(self._unheard) < MAX_UNHEARD else -1
 
     def _send(self, ctx: Context, updates: list[Update]) -> None:
         for update in updates:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers
-from mesos_actor.actors.master_parts.agent_failures import GONE, AgentFailures
+from mesos_actor.actors.master_parts.agent_failures import GONE, MACHINE_DOWN, AgentFailures
 from mesos_actor.actors.master_parts.entries import AgentEntry
 from mesos_actor.actors.master_parts.history import History
 from mesos_actor.actors.master_parts.offers import Offers
@@ -62,10 +62,12 @@ class Agents:
         self.settings = tables.settings
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.outstanding = tables.outstanding
         self.liveness = tables.liveness
         self.replies = tables.replies
+        self.timers = tables.timers
         self.registry = registry
         self.portions = portions
         self.sessions = sessions
@@ -91,6 +93,10 @@ class Agents:
     def _judge(self, ctx: Context, request: Request, message: RegisterAgent) -> Portions[None]:
         """Refuse a registration that is invalid or meant for another master; otherwise register the agent."""
         sender, tasks, size = request.sender, message.tasks, self.portions.portion_of(ctx)
+        is_ours = message.cluster_id in ("", self.term.cluster_id)
+        if is_ours and message.term < self.term.number and not self._is_first(message):
+            self._ask_anew(ctx, request)  # before the costly validation: every agent begins like this after a failover
+            return
         problem = validation.registration_error(message)
         known: dict[FrameworkId, set[TaskId]] = {}
         for at in range(0, len(tasks), size):
@@ -100,15 +106,14 @@ class Agents:
         if problem:
             ctx.warn("agent_refused", sender=sender, text=problem)
             self.replies.refuse(ctx, sender, message, "invalid", problem)
-        elif message.cluster_id and message.cluster_id != self.term.cluster_id:
+        elif not is_ours:
             text = (
                 f"This agent belongs to cluster {message.cluster_id}, and this master leads {self.term.cluster_id}:"
                 " point the agent at its own masters, or give it an empty work directory"
             )
             self._shut_out(ctx, sender, text)
-        elif message.term != self.term.number and not self._is_first(message):
-            if message.term > self.term.number:
-                ctx.warn("agent_of_the_future", sender=sender, term=message.term, own_term=self.term.number)
+        elif message.term > self.term.number:
+            ctx.warn("agent_of_the_future", sender=sender, term=message.term, own_term=self.term.number)
             self._ask_anew(ctx, request)
         else:
             self._register(ctx, request, message)
@@ -149,6 +154,9 @@ class Agents:
 
     def _register_absent(self, ctx: Context, request: Request, message: RegisterAgent) -> None:
         """Register a new agent, or one that is not active in this master's tables."""
+        if self.cluster.is_down(message.info):
+            self._shut_out(ctx, request.sender, MACHINE_DOWN, end_tasks=True)
+            return
         if not message.agent_id:
             if len(self.cluster.agents) >= self.settings.max_agents:
                 text = f"This cluster has {len(self.cluster.agents)} agents, the most it may (max_agents)"
@@ -202,6 +210,8 @@ class Agents:
             self.offers.rescind(ctx, self.outstanding.of_agent(record.agent_id), "agent-lost")
         entry = self.cluster.admit_agent(record)
         entry.returns = entry.returns or returning
+        if before is None and not returning:
+            self.journal.add(ctx, "agent-added", f"it registered with {record.info.resources}", record.agent_id)
         if not entry.registered:
             self.liveness.open_window(record.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
         for request in operation.requests[-1:]:
@@ -234,9 +244,7 @@ class Agents:
         """Merge the agent's reported state into the master's, and send the resulting notifications."""
         self._make_room(ctx, sender, entry)
         self.cluster.flush()
-        entry.reports = 0
-        if message.ended_tasks:  # also within a term: a report may have been lost with the link or the process
-            self.history.recall_later(ctx, entry.agent_id)
+        self.history.on_registration(ctx, entry, message)
         by_us = shift_us(message.time_us, ctx.now_us)
         joined, tasks, size = Rejoined(), message.tasks, self.portions.portion_of(ctx)
         if max(len(tasks), len(entry.tasks)) > size:
@@ -261,6 +269,7 @@ class Agents:
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
         self._make_room(ctx, sender, entry)  # again: another agent may have registered between portions
+        self._note_return(ctx, entry)
         self._tell_allocator(entry)
         self.cluster.connect_agent(entry, sender)
         if entry.registered_us:
@@ -302,6 +311,12 @@ class Agents:
         self.offers.want_allocation(ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
 
+    def _note_return(self, ctx: Context, entry: AgentEntry) -> None:
+        if entry.returns or (entry.registered and not entry.connected):
+            self.journal.add(ctx, "agent-reconnected", f"it has {len(entry.tasks)} tasks", entry.agent_id)
+        if entry.agent_id in self.cluster.vacating:
+            self.timers.arm(ctx, "drains", 0)
+
     def _make_room(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
         """Disconnect any other agent that is registered at this address."""
         other = self.cluster.agent_at.get(sender)
@@ -322,6 +337,8 @@ class Agents:
             entry.registered = True
             self.cluster.not_reregistered.pop(agent_id, None)
             self.allocator.add_agent(agent_id, info.resources, info.attributes, dict(entry.used))
+            if not entry.ready:
+                self.allocator.set_agent_active(agent_id, False)
             return
         self.allocator.update_agent(agent_id, info.resources, info.attributes)
         if not entry.connected:

@@ -14,9 +14,12 @@ from mesos_actor.actors.master_parts.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.agents import Agents
 from mesos_actor.actors.master_parts.changes import Watchers
 from mesos_actor.actors.master_parts.consistency import contradictions
+from mesos_actor.actors.master_parts.drains import Drains
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.history import History
+from mesos_actor.actors.master_parts.hosts import Hosts
 from mesos_actor.actors.master_parts.jobs import Jobs
+from mesos_actor.actors.master_parts.journal_writer import JournalWriter
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.master_parts.offers import Offers
@@ -55,6 +58,9 @@ PARTS = (
     Watchers,
     FrameworkRemovals,
     Frameworks,
+    Hosts,
+    Drains,
+    JournalWriter,
     SchedulerPools,
     Jobs,
 )
@@ -95,6 +101,9 @@ class LeaderTerm:
         self.frameworks = Frameworks(
             tables, self.registry, self.portions, self.sessions, self.offers, self.reconciling, self.removals
         )
+        self.hosts = Hosts(tables, self.registry, self.offers)
+        self.drains = Drains(tables, self.registry, self.kills, self.failures)
+        self.journal_writer = JournalWriter(tables, self.registry)
         self.pools = SchedulerPools(tables, self.frameworks)
         self.jobs = Jobs(tables, self.registry, self.frameworks, self.pools)
         self.composition = Composition(
@@ -120,6 +129,7 @@ class LeaderTerm:
         for framework in self.cluster.frameworks.values():
             self.pools.add(ctx, framework)
         self.failures.expect_agents(ctx)
+        self.tables.journal.add(ctx, "leader-elected", f"{ctx.node} leads in term {message.term}")
         self.tables.timers.arm(ctx, "ping", 0)
         self.tables.timers.arm(ctx, "batch", self.tables.settings.allocation_interval_ms * 1_000)
 
@@ -149,7 +159,8 @@ class LeaderTerm:
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         self.composition.on_message(ctx, sender, message)
-        self._tell_watchers(ctx)
+        if self.tables.changes.notes:  # as `_tell_watchers`, without a call for every message
+            self.watchers.wake(ctx)
 
     def on_timer(self, ctx: Context, name: str) -> None:
         self.tables.timers.went_off(name)

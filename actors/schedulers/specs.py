@@ -17,6 +17,7 @@ from mesos_actor.actors.schedulers.container_table import ContainerTable
 from mesos_actor.actors.schedulers.dependencies import SAME_INDEX, Dependency, parse_dependency
 from mesos_actor.actors.schedulers.indexes import parse_indexes
 from mesos_actor.actors.schedulers.output_names import OF_EACH_GROUP, is_shared, pattern_error
+from mesos_actor.actors.schedulers.sidecars import GroupShape
 from mesos_actor.actors.schedulers.spec_checks import (
     MAX_INSTANCES,
     check_instances,
@@ -26,7 +27,7 @@ from mesos_actor.actors.schedulers.spec_checks import (
     check_text,
     nearest,
 )
-from mesos_actor.actors.schedulers.task_shape import Amount, Shape, duration_ms
+from mesos_actor.actors.schedulers.task_shape import Amount, duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_error
 from mesos_actor.protocol.messages.values import Command
@@ -42,7 +43,7 @@ MAX_GROUPS = 1_000
 """The most task groups a batch may have."""
 
 
-class TaskSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One group of a batch: `instances` copies, distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
 
     name: str
@@ -73,7 +74,7 @@ class TaskSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def check(self, where: str) -> None:
         # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.
-        Shape.check(self, where)
+        GroupShape.check(self, where)
         check_name(self.name, where)
         check_instances(self.instances, where)
         self.chosen(where)
@@ -247,7 +248,7 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             duration_ms(getattr(self, field), f"{where}.{field}")
 
 
-class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """N copies of one task, kept running."""
 
     of_the_service: ClassVar = (
@@ -255,6 +256,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             "instances",
             "backoff",
             "backoff_max",
+            "min_instances",
             "update",
             "failover_timeout",
             "max_agent_losses",
@@ -277,6 +279,15 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Arbitrary metadata, shown by `service list --json`."""
     shutdown_delay: Amount | None = None
     """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
+    min_instances: int | None = None
+    """The healthy copies that a drain must leave. By default all; with `stop-first`, all but `update.parallel`."""
+
+    @property
+    def minimum(self) -> int:
+        """The value of `min_instances` in effect; at most `instances`."""
+        if self.min_instances is not None:
+            return min(self.min_instances, self.instances)
+        return max(0, self.instances - (self.update.parallel if self.update.order == STOP_FIRST else 0))
 
     def shutdown_delay_ms(self, where: str) -> int:
         """The shutdown delay, or its default. Raises InvalidInput."""
@@ -291,7 +302,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return delay_ms
 
     def check(self, where: str = "service") -> None:
-        Shape.check(self, where)
+        GroupShape.check(self, where)
         check_name(self.name, where)
         check_instances(self.instances, where, least=0)
         check_role(self.role)
@@ -299,6 +310,8 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             duration_ms(getattr(self, field), f"{where}.{field}")
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
+        if not 0 <= (self.min_instances or 0) <= MAX_INSTANCES:
+            raise InvalidInput(f"{where}.min_instances: {self.min_instances} is not from 0 to {MAX_INSTANCES}")
 
     def check_names(self) -> None:
         """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service

@@ -14,6 +14,7 @@ import msgspec
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.gateway_parts.discovery import discovery_json
+from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.host_json import cordon_fields
 from mesos_actor.actors.gateway_parts.message_parts import KeptTexts
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
@@ -177,6 +178,7 @@ def recovered_agent_json(agent: MirroredAgent) -> Json:
         "hostname": info.hostname,
         "port": agent_port(info),
         "attributes": attributes_json(info.attributes),
+        **domain_field(info.attributes),
     }
 
 
@@ -296,7 +298,7 @@ def task_json(row: TaskRow) -> Json:
         statuses.append(status)
     if statuses and row.healthy is not None:
         statuses[-1]["healthy"] = row.healthy
-    found = {
+    found: Json = {
         "id": row.task_id,
         "name": row.name or row.task_id,
         "framework_id": row.framework_id,

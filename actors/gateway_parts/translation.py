@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any, NamedTuple
+
+import msgspec
 
 from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_of, check_status_json
 from mesos_actor.actors.gateway_parts.discovery import discovery_of
@@ -39,6 +42,8 @@ from mesos_actor.protocol.task_state import Reason, TaskState
 Json = dict[str, Any]
 
 MILLISECOND_NS = 1_000_000
+MAX_CACHED, MAX_CACHED_BYTES = 256, 2_048
+"""Limits on the entries of this module's caches, and on one cached list of resources."""
 MAX_LIMIT = 1e12
 """A limit of this many cpus or MiB counts as infinite."""
 ORDER = {"ports": 0, "cpus": 1, "mem": 2, "disk": 3}
@@ -128,6 +133,13 @@ def resources_json(resources: Resources, role: str, has: Capabilities) -> list[J
 
 def resources_of(entries: Iterable[Json]) -> Resources:
     """Convert mesos.v1.Resource messages of either reservation format. Raises InvalidInput with Mesos' text."""
+    packed = msgspec.msgpack.encode(list(entries))  # most tasks of a framework have equal resources
+    return (_resources_in if len(packed) <= MAX_CACHED_BYTES else _resources_in.__wrapped__)(packed)
+
+
+@lru_cache(MAX_CACHED)
+def _resources_in(packed: bytes) -> Resources:
+    entries: list[Json] = msgspec.msgpack.decode(packed)
     found = []
     for one in entries:
         value = one.get("scalar", {}).get("value", 1.0)
@@ -297,20 +309,24 @@ def uri_of(info: Json) -> Uri:
     )
 
 
+def volume_of(info: Json) -> Volume:
+    """Convert a mesos.v1.Volume. Raises InvalidInput."""
+    target, read_only, source = info["container_path"], info.get("mode") == "RO", info.get("source", {})
+    if "host_path" in info:
+        return Volume(info["host_path"], target, read_only)
+    if (named := source.get("docker_volume")) is None:
+        raise InvalidInput(f"Volume at '{target}' needs a 'host_path' or a PARENT sandbox path or a 'docker_volume'")
+    if named.get("driver_options", {}).get("parameter"):
+        raise InvalidInput(f"Volume at '{target}' has 'driver_options'; give them to `docker volume create` instead")
+    return Volume("", target, read_only, name=named["name"], driver=named.get("driver", ""))
+
+
 def container_of(info: Json) -> ContainerSpec | None:
     """Convert a mesos.v1.ContainerInfo; None if it has neither image nor volumes. Raises InvalidInput."""
     docker = info.get("type") == "DOCKER"
     own = info.get("docker", {}) if docker else info.get("mesos", {}).get("image", {}).get("docker", {})
     image = own.get("image" if docker else "name", "")
-    volumes = []
-    for one in info.get("volumes", ()):
-        if _group_volume_of(one) is not None:
-            continue
-        if "host_path" not in one:
-            raise InvalidInput(
-                f"Volume at '{one.get('container_path', '')}' needs a 'host_path' or a PARENT sandbox path"
-            )
-        volumes.append(Volume(one["host_path"], one["container_path"], one.get("mode") == "RO"))
+    volumes = [volume_of(one) for one in info.get("volumes", ()) if _group_volume_of(one) is None]
     if not (image or volumes):
         return None
     bridge = own.get("network") == "BRIDGE"
@@ -340,6 +356,7 @@ def state_name(state: TaskState, has: Capabilities) -> str:
     return f"TASK_{state}"
 
 
+@lru_cache(MAX_CACHED)
 def uuid_of(update_id: str) -> bytes:
     """An RFC 4122 UUID that is always the same for an update."""
     return _as_uuid(hashlib.blake2b(update_id.encode(), digest_size=16).digest())

@@ -33,6 +33,7 @@ from mesos_actor.actors.master_parts.scheduler_pools import SchedulerPools
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tasks import Tasks
 from mesos_actor.actors.master_parts.term_facts import TermFacts
+from mesos_actor.actors.master_parts.term_metrics import TermMetrics
 from mesos_actor.actors.master_parts.term_tables import TermTables
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.errors import InternalError
@@ -56,6 +57,7 @@ PARTS = (
     Agents,
     Operators,
     Watchers,
+    TermMetrics,
     FrameworkRemovals,
     Frameworks,
     Hosts,
@@ -81,6 +83,7 @@ class LeaderTerm:
         self.facts = facts
         self.cluster = tables.cluster
         self.registry = RegistryClient(tables, deposed)
+        self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
         self.offers = Offers(tables, self.sessions)
@@ -158,6 +161,7 @@ class LeaderTerm:
         self._tell_watchers(ctx)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        self.metrics.received[type(message)] += 1
         self.composition.on_message(ctx, sender, message)
         if self.tables.changes.notes:  # as `_tell_watchers`, without a call for every message
             self.watchers.wake(ctx)

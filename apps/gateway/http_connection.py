@@ -29,6 +29,8 @@ MAX_BODY_BYTES = 16 << 20
 """Limit on one request body, after decompression. The body of an unauthenticated request is discarded."""
 MIN_GZIP_BYTES, GZIP_LEVEL = 1_024, 1
 """Shorter responses are not compressed (Mesos: GZIP_MINIMUM_BODY_LENGTH). 7 MB take about 50 ms at this level."""
+MAX_JOINED_BYTES = 256 << 10
+"""A longer body is written apart from its headers, which saves a copy."""
 MAX_WAITING = 1_000
 """Limit on queued pipelined requests; reading pauses at the limit."""
 MAX_WAITING_OF_STRANGER = 2
@@ -57,6 +59,8 @@ class Request:
         self.body = bytearray()
         self.head_bytes = 0
         self.principal = Principal("")
+        self.stranger_body_bytes = 0
+        """How much of the body is kept if the request has no principal."""
         self.keep_alive = True
         self.begun = False
         """Whether the headers are complete."""
@@ -223,7 +227,10 @@ class HttpConnection(asyncio.Protocol):
 
     def on_body(self, body: bytes) -> None:
         request, self._read_bytes = self._reading, 0
-        if request is None or not request.principal:
+        if request is None:
+            return
+        if not request.principal:
+            request.body += body[: request.stranger_body_bytes - len(request.body)]
             return
         if request.more:
             self._owner.body(request.exchange, body, last=False)
@@ -301,8 +308,14 @@ class HttpConnection(asyncio.Protocol):
         if self.transport.get_write_buffer_size() > MAX_UNREAD_BYTES:
             self.abort()  # the client pipelines requests and does not read
             return
-        # Without the view, asyncio makes one more copy of the part that it cannot send immediately.
-        self.transport.write(head if request.method == "HEAD" else memoryview(head + body))
+        if request.method == "HEAD":
+            self.transport.write(head)
+        elif len(body) <= MAX_JOINED_BYTES:
+            self.transport.write(head + body)
+        else:
+            self.transport.write(head)
+            # Without the view, asyncio makes one more copy of the part that it cannot send immediately.
+            self.transport.write(memoryview(body))
         self._owner.grown(self)
         self._answered(request)
 

@@ -63,6 +63,7 @@ OWN_NAMES_ONLY = {
 JOINS = {
     "exec_sessions/target.open_network": "a number in /proc",
     "pipeline/group_volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",
+    "exec_sessions/engine_supervisor._is_in_container": "a number in /proc",
     "exec_sessions/target.plan": "a cgroup that the kernel named; a sandbox that is entered with the task's rights",
     "exec_sessions/target._namespaces": "a number in /proc",
     "exec_sessions/supervisor._join": "a number in /proc",

@@ -29,7 +29,7 @@ from mesos_actor.raft.accounts import Accounts, size_of
 VERSION = 3
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
 may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
-unguessable, and each principal's frameworks are limited. 3: cordons, maintenance and the event journal."""
+unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000

@@ -35,7 +35,7 @@ from mesos_actor.protocol.messages.values import (
     TaskSummary,
     Unavailability,
 )
-from mesos_actor.protocol.ownership import DRAIN
+from mesos_actor.protocol.ownership import DRAIN, may_act_for
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
@@ -248,12 +248,15 @@ class FrameworkEntry:
         "framework_id",
         "incarnation",
         "info",
+        "job",
         "last_resources",
         "number",
         "recorded_deadline_us",
         "refusals",
         "registered_us",
         "reregistered_us",
+        "scheduler",
+        "scheduler_problem",
         "suppressed",
         "tasks",
         "unreachable",
@@ -288,6 +291,13 @@ class FrameworkEntry:
         self.declines: dict[AgentId, str] = {}
         #: its last declared demand, for `why`
         self.demands: tuple[Demand, ...] = ()
+        self.job = record.job
+        #: for a job: the address of its assigned scheduler, and why the previous scheduler ended
+        self.scheduler, self.scheduler_problem = Address(""), ""
+
+    def is_run_by(self, sender: Address, principal: Principal) -> bool:
+        """Whether `sender` is the assigned scheduler of this job."""
+        return sender == self.scheduler and may_act_for(self.info.principal, principal)
 
     def declined(self, agent_id: AgentId, why: str) -> None:
         """Record the decline reason, or that none was given."""

@@ -18,6 +18,7 @@ from mesos_actor.actors.master_parts.drains import Drains
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.history import History
 from mesos_actor.actors.master_parts.hosts import Hosts
+from mesos_actor.actors.master_parts.jobs import Jobs
 from mesos_actor.actors.master_parts.journal_writer import JournalWriter
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.launches import Launches
@@ -28,9 +29,11 @@ from mesos_actor.actors.master_parts.reconciling import Reconciling
 from mesos_actor.actors.master_parts.registry_client import COLLECT_INTERVAL_US, RegistryClient
 from mesos_actor.actors.master_parts.removals import FrameworkRemovals
 from mesos_actor.actors.master_parts.replies import Replies
+from mesos_actor.actors.master_parts.scheduler_pools import SchedulerPools
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tasks import Tasks
 from mesos_actor.actors.master_parts.term_facts import TermFacts
+from mesos_actor.actors.master_parts.term_metrics import TermMetrics
 from mesos_actor.actors.master_parts.term_tables import TermTables
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.errors import InternalError
@@ -54,11 +57,14 @@ PARTS = (
     Agents,
     Operators,
     Watchers,
+    TermMetrics,
     FrameworkRemovals,
     Frameworks,
     Hosts,
     Drains,
     JournalWriter,
+    SchedulerPools,
+    Jobs,
 )
 
 
@@ -77,6 +83,7 @@ class LeaderTerm:
         self.facts = facts
         self.cluster = tables.cluster
         self.registry = RegistryClient(tables, deposed)
+        self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
         self.offers = Offers(tables, self.sessions)
@@ -100,6 +107,8 @@ class LeaderTerm:
         self.hosts = Hosts(tables, self.registry, self.offers)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)
+        self.pools = SchedulerPools(tables, self.frameworks)
+        self.jobs = Jobs(tables, self.registry, self.frameworks, self.pools)
         self.composition = Composition(
             [getattr(self, name) for name in vars(self) if isinstance(getattr(self, name), PARTS)],
             {
@@ -120,6 +129,8 @@ class LeaderTerm:
             recover = self.composition.records.get(type(record))
             if recover is not None:  # facts about the cluster and its members are in the message itself
                 recover(ctx, record)
+        for framework in self.cluster.frameworks.values():
+            self.pools.add(ctx, framework)
         self.failures.expect_agents(ctx)
         self.tables.journal.add(ctx, "leader-elected", f"{ctx.node} leads in term {message.term}")
         self.tables.timers.arm(ctx, "ping", 0)
@@ -129,6 +140,7 @@ class LeaderTerm:
         """End the term: notify all pending requesters and connected peers at once, and cancel all timers."""
         self.registry.give_up(ctx)
         self.operators.give_up(ctx)
+        self.pools.end(ctx)
         self.kills.give_up(ctx, refused)
         self.watchers.end(ctx, refused)
         for where in (*self.cluster.agent_at, *self.cluster.framework_at):
@@ -149,6 +161,7 @@ class LeaderTerm:
         self._tell_watchers(ctx)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        self.metrics.received[type(message)] += 1
         self.composition.on_message(ctx, sender, message)
         if self.tables.changes.notes:  # as `_tell_watchers`, without a call for every message
             self.watchers.wake(ctx)

@@ -81,6 +81,8 @@ class ExecutorRecord(Record, frozen=True):
     """The host's boot id at the launch."""
     must_stop: bool = False
     """Its shutdown was requested."""
+    driver: str = ""
+    """The libprocess pid of its native driver, once that has registered."""
 
 
 class StreamRecord(Record, frozen=True):

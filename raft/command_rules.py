@@ -25,6 +25,11 @@ MAX_INFO_BYTES = 64 << 10
 """The maximum size of a FrameworkInfo."""
 
 
+def needed_version(command: Command) -> int:
+    """The version to write the command with. Version 3 only adds commands, so a downgrade works until one is used."""
+    return FIRST_VERSION.get(type(command), 2)
+
+
 def entry_error(command: Command, version: int, size_bytes: int) -> str | None:
     """Why the command must not enter a log whose readers know the rules up to `version`, or None."""
     kind = type(command).__name__

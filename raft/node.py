@@ -45,7 +45,7 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.raft import operator_requests
-from mesos_actor.raft.command_rules import entry_error
+from mesos_actor.raft.command_rules import entry_error, needed_version
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.log import write_identity
 from mesos_actor.raft.node_settings import NodeSettings
@@ -389,7 +389,7 @@ class RegistryPort:
                 message.term,
                 message.command,
                 message.request_id,
-                replica.members.version,
+                min(replica.members.version, needed_version(message.command)),
                 message.principal,
             )
             data = encode_proposal(proposal)

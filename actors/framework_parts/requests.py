@@ -198,7 +198,7 @@ class Requests:
 
     def is_reading(self, sender: Address, operation_id: OperationId) -> bool:
         """Whether `sender` was asked for a file under this id, and has not answered."""
-        node, _ = self.reads.get(operation_id, ("", 0))
+        node, _ = self.reads.get(operation_id, (None, 0))
         return node == node_of(sender)
 
     def note_agent(self, agent_id: AgentId, where: Address) -> None:

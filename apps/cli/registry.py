@@ -70,12 +70,12 @@ TABLES = (
     ("AgentRecord", "agents", AGENTS),
     ("FrameworkRecord", "frameworks", FRAMEWORKS),
     ("WeightRecord", "weights", WEIGHTS),
-    (
-        "EventsRecord",
-        "events",
-        (Column("TOPIC", "topic"), Column("EVENTS", lambda row: len(row["events"]), right=True)),
-    ),
 )
+UNCOUNTED_TABLES = (
+    ("MaintenanceRecord", "maintenance", (Column("WINDOWS", lambda row: len(row["maintenance"].get("windows", ()))),)),
+    ("EventsRecord", "event_topics", (Column("TOPIC", "topic"), Column("EVENTS", lambda row: len(row["events"])))),
+)
+"""Tables whose number of records says nothing, so they are not counted."""
 
 
 def _framework_state(row: Row) -> str:
@@ -111,7 +111,7 @@ def show(
 
     text = _ask_for_registry(masters, key_dir, insecure, timeout, stale)
     backup = decode_backup(text.data)
-    tables = _tables()
+    tables = [*_tables(), *UNCOUNTED_TABLES]
     kinds: dict[str, list[Row]] = {kind: [] for kind in ("ClusterRecord", *(kind for kind, _, _ in tables))}
     for row in _plain(backup):
         kinds[row["t"]].append(row)
@@ -119,7 +119,7 @@ def show(
         "cluster_id": backup.cluster_id,
         "as_of": f"index {backup.index}, term {backup.term}" + (f", {_freshness(text)}" if stale else ""),
         "digest": digest(backup),
-        **{name: len(kinds[kind]) for kind, name, _ in tables},
+        **{name: len(kinds[kind]) for kind, name, _ in _tables()},
     }
     if as_json:
         rows = {**{name: kinds[kind] for kind, name, _ in tables}, "accounts": _accounts(backup)}
@@ -142,7 +142,7 @@ def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:
     """Return TABLES, followed by a table with one column per field for each record class that TABLES does not list."""
     from mesos_actor.protocol.messages.registry import RECORD_KINDS
 
-    listed = {"ClusterRecord", *(kind for kind, _, _ in TABLES)}
+    listed = {"ClusterRecord", *(kind for kind, _, _ in (*TABLES, *UNCOUNTED_TABLES))}
     others = [
         (record.__name__, f"{kind.prefix}s", tuple(Column(field.upper(), field) for field in record.__struct_fields__))
         for record, kind in RECORD_KINDS.items()

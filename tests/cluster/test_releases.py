@@ -51,7 +51,10 @@ def replace(cluster: Cluster, name: str, process: Process, env: Env) -> Process:
 @pytest.mark.parametrize("upgrade", [True, False], ids=["upgrade", "downgrade"])
 def test_tasks_run_on_while_releases_change(bare: Cluster, before: Env, upgrade: bool, tmp_path: Path) -> None:
     old, new = (before, Env()) if upgrade else (Env(), before)
-    master = bare.start_master(env=old)
+    master = bare.start_master(env=before)
+    if not upgrade:  # as in docs/operations/maintenance.md: the older release cannot read the event journal
+        bare.rows("status")
+        master = replace(bare, "master", master, {"MESOS_ACTOR_MASTER_EVENT_WRITE_DELAY": "0s"})
     agent = bare.start_agent("h1", env=old)
     framework_id = bare.batch(
         "kept", shell=f"echo begin; {gate(tmp_path / 'go')}; echo end; exit 7", group="kept", local=True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.check_values import GENERAL, HEALTH, Check
@@ -31,13 +32,17 @@ class HealthFollowsProbes(ClusterInvariant):
         sim.world.listen(ProbeResult, self._note)
 
     def _note(self, host: str, message: Message) -> None:
-        if not any(agent.name == host for agent in self.sim.agents):
-            return  # a stranger's message, which agents ignore
+        """Any host may send any message, so the checks are taken from the agent's own task."""
+        agent = next((one for one in self.sim.agents if one.name == host and one.up), None)
+        if agent is None:
+            return
         if isinstance(message, StartCheck):
-            self._checks.setdefault(message.launch.container_id, {})[message.purpose] = message.check
+            if isinstance(run := agent.actor.workload.containers.get(message.launch.container_id), TaskRun):
+                self._checks[run.container_id] = run.task.checks()
         elif isinstance(message, ProbeResult):
-            passed = self._checks[message.container_id][message.purpose].passes(message.code)
-            self._results[message.container_id, message.purpose, passed] += 1
+            check = self._checks.get(message.container_id, {}).get(message.purpose)
+            if check is not None:
+                self._results[message.container_id, message.purpose, check.passes(message.code)] += 1
 
     def look(self, event: Event) -> None:
         if self._checks and isinstance(event.message, Update):

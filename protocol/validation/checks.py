@@ -8,7 +8,6 @@ from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TE
 from mesos_actor.protocol.messages.check_values import COMMAND, KINDS, Check
 from mesos_actor.protocol.messages.values import CHECKS_CAPABILITY, AgentInfo, ContainerSpec, Task
 from mesos_actor.protocol.resources.text import shown
-from mesos_actor.protocol.validation.container import DOCKER
 
 MIN_INTERVAL_MS = 100
 MAX_CHECK_MS = 365 * 24 * 3_600 * 1_000
@@ -48,8 +47,6 @@ def check_error(check: Check, container: ContainerSpec | None) -> str | None:
         if not least <= (value := getattr(check, field)) <= most:
             return f"'{field}' must be from {least} to {most}, not {value}"
     if check.kind == COMMAND:
-        if container is not None and container.type == DOCKER:
-            return "a command cannot run in a container of type 'docker'; use an HTTP or TCP check"
         return _command_error(check)
     if check.argv or check.env:
         return f"'argv' and 'env' are for the kind 'command', not '{check.kind}'; leave them out"

@@ -16,7 +16,7 @@ Json = dict[str, Any]
 def discovery_of(info: Json) -> Discovery:
     """Convert a mesos.v1.DiscoveryInfo. Raises InvalidInput."""
     ports = tuple(NamedPort(**_fields(port)) for port in info.get("ports", {}).get("ports", ()))
-    discovery = Discovery(**_fields(info) | {"ports": ports})
+    discovery = Discovery(**_fields(info | {"ports": ports}))
     if problem := discovery_error(discovery):
         raise InvalidInput(problem)
     return discovery

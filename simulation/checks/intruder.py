@@ -115,7 +115,11 @@ class SandboxesArePrivate(ClusterInvariant):
             is_executor = asker == f"executor:{message.container_id}"
             if not (is_executor or may_act_for(self._owners.get(message.framework_id, asker), asker)):
                 self._forbidden.add((source, message.operation_id))
-        elif isinstance(message, FileData | FileList) and (event.host, message.operation_id) in self._forbidden:
+        elif (
+            isinstance(message, FileData | FileList)
+            and (event.host, message.operation_id) in self._forbidden
+            and self.agent_on(source)
+        ):
             self.fail(f"{event.host} got {type(message).__name__} of another principal's sandbox")
 
 

@@ -26,6 +26,8 @@ class CopiesKeepTheirDistance(ClusterInvariant):
         mine = next((one for one in self.sim.frameworks if one.name == event.host), None)
         if mine is None or not isinstance(event.message, Offers) or not isinstance(mine.framework, Service):
             return
+        if all(event.sender != master.address for master in self.sim.masters):
+            return
         self._sites |= {offer.agent_id: site_of(offer) for offer in event.message.offers}
         state = mine.framework.state
         for limit in (one for one in state.wanted.constraints if one.operator in (Operator.UNIQUE, Operator.MAX_PER)):

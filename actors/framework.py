@@ -27,7 +27,8 @@ from mesos_actor.protocol.messages.check_values import Check
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
-from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult, Teardown
 from mesos_actor.protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     NO_LIMITS,
@@ -89,6 +90,7 @@ class SchedulingActions(Protocol):
         self, status: Status, path: str, data: bytes, offset_bytes: int, end: bool, operation_id: OperationId
     ) -> None: ...
     def answer(self, instruction: Instruction, ok: bool, reason: str, text: str, data: bytes) -> None: ...
+    def order(self, message: SubmitJob | Teardown) -> None: ...
     def stop(self, failover: bool, outcome: str) -> None: ...
 
 

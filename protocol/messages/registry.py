@@ -13,6 +13,7 @@ from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, O
 from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.events import ClusterEvent
 from mesos_actor.protocol.messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
+from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 
 # -- records --------------------------------------------------------------------------------------------------------
@@ -60,6 +61,8 @@ class FrameworkRecord(Record, frozen=True):
     """The operation that admitted it: a repeated Subscribe gets the same id."""
     outcome: str = ""
     """The outcome that the framework reported, set on removal."""
+    job: Job | None = None
+    """Set if the cluster runs the framework's scheduler."""
 
 
 class WeightRecord(Record, frozen=True):
@@ -212,6 +215,29 @@ class RemoveFramework(Message, frozen=True):
     outcome: str = ""
 
 
+class CreateJob(Message, frozen=True):
+    """Admits a framework with the first chunk of its job, or makes `framework_id` a job. An existing job with the same
+    operation or unique name is returned unchanged, unless its submission is incomplete and has another digest."""
+
+    admit: AdmitFramework
+    job: Job
+    size_bytes: int
+    """The size of all chunks of the submission."""
+    framework_id: FrameworkId = FrameworkId("")
+
+
+class AppendToJob(Message, frozen=True):
+    """Appends a chunk to a job's log if the log ends at `index`, and drops the chunks before `first_index`."""
+
+    framework_id: FrameworkId
+    digest: str
+    index: int
+    chunk: bytes
+    first_index: int
+    max_bytes: int
+    """As in AdmitFramework."""
+
+
 class SetWeight(Message, frozen=True):
     """Sets a role's weight."""
 
@@ -257,15 +283,23 @@ Command = (
     | AdmitFramework
     | UpdateFramework
     | RemoveFramework
+    | CreateJob
+    | AppendToJob
     | SetWeight
     | CollectRecords
     | SetCordon
     | SetMaintenance
     | AppendEvents
 )
-FIRST_VERSION: dict[type[Message], int] = {SetCordon: 3, SetMaintenance: 3, AppendEvents: 3}
+FIRST_VERSION: dict[type[Message], int] = {
+    SetCordon: 3,
+    SetMaintenance: 3,
+    AppendEvents: 3,
+    CreateJob: 3,
+    AppendToJob: 3,
+}
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
-NEW_WORK = (AdmitAgent, AdmitFramework, SetWeight, AppendEvents)
+NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, AppendEvents)
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened
 (an agent returned, a framework ended or disconnected), and are written as long as the disk reserve lasts."""
 

@@ -11,14 +11,17 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
+from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.registry import (
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
     AppendEvents,
+    AppendToJob,
     ClusterRecord,
     CollectRecords,
     Command,
+    CreateJob,
     FoundCluster,
     MarkGone,
     MarkUnreachable,
@@ -179,6 +182,9 @@ def test_a_client_changes_its_own_frameworks_and_nothing_else() -> None:
     assert str(mine) == "c-0000-token"
     foreign: list[Any] = [UpdateFramework(mine, of(BOB)), RemoveFramework(mine, 2)]
     foreign.append(AdmitFramework(of(ALICE), OperationId("p"), 2))
+    job = Job("batch", "digest", 1)
+    foreign += [CreateJob(foreign[-1], job, 0), CreateJob(AdmitFramework(of(BOB), OperationId("q"), 2), job, 0, mine)]
+    foreign.append(AppendToJob(mine, "digest", 0, b"", 0, 0))
     for attempt in foreign:
         before = s.records()
         assert denied(apply(s, attempt, BOB))[0] == "unauthorized"
@@ -188,7 +194,9 @@ def test_a_client_changes_its_own_frameworks_and_nothing_else() -> None:
     assert done(apply(s, RemoveFramework(mine, 7), OPERATOR)).removed
 
 
-@pytest.mark.parametrize("kind", [kind for kind in Command.__args__ if "Framework" not in kind.__name__])
+@pytest.mark.parametrize(
+    "kind", [kind for kind in Command.__args__ if not kind.__name__.endswith(("Framework", "Job"))]
+)
 def test_what_is_no_framework_is_for_holders_of_the_clusters_key(kind: type) -> None:
     s = state()
     before = s.records()

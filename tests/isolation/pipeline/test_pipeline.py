@@ -66,7 +66,7 @@ def test_kill_while_files_are_fetched_means_that_it_never_runs(
 ) -> None:
     here, on = threading.Event(), threading.Event()
 
-    def slow(_uris: object, _sandbox: str, cancelled: threading.Event, _owner: object, _disk: int) -> None:
+    def slow(_uris: object, _sandbox: str, cancelled: threading.Event, *_: object) -> None:
         here.set()
         assert on.wait(10)
         assert cancelled.is_set()
@@ -234,7 +234,7 @@ def test_task_of_another_user_owns_its_sandbox_and_reads_only_what_it_may(
 def test_internal_error_while_fetching_is_an_answer(
     real: RealBench, make_launch: Launch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fetching, "_fetch_one", lambda *_: 1 / 0)
+    monkeypatch.setattr(fetching, "_open_local", lambda *_: 1 / 0)
     real.send(make_launch(A, cat("x", uris=(Uri("/x"),))))
 
     assert "ZeroDivisionError" in real.expect(ContainerFailed, A).text

@@ -45,3 +45,16 @@ def test_a_thread_learns_that_the_loop_has_ended() -> None:
     loop.close()
 
     assert not threads.on_loop(lambda: None)
+
+
+def test_a_blocked_queue_delays_no_other() -> None:
+    async def main() -> bool:
+        released, done = threading.Event(), asyncio.Future[bool]()
+        threads = Threads(asyncio.get_running_loop(), 1, "t", lambda: False)
+        threads.run(lambda: released.wait(120), done.set_result, "slow")
+        threads.run(released.set, None, "other")
+        await done
+        threads.close(wait=True)
+        return done.result()
+
+    assert asyncio.run(main())

@@ -68,6 +68,11 @@ def test_sidecars_are_not_listed_and_outlast_the_delay() -> None:
     assert (listed(sim), running(sim)) == (BOTH[1:], 4)
 
 
+def test_a_copy_is_listed_only_after_its_readiness_check_has_passed() -> None:
+    sim = serving(readiness_check={"http": "/", "delay": "20s"})
+    assert sim.now_s >= 20
+
+
 def test_a_forced_kill_ends_the_delay() -> None:
     sim = serving(shutdown_delay="1m")
     kill_first(sim)

@@ -1,4 +1,4 @@
-"""Exec and signals in a real Docker Engine. As root, set MESOS_ACTOR_TEST_IMAGE to an image with a shell: busybox."""
+"""Exec and signals in a real Docker Engine. As root, set TEST_DOCKER_IMAGE to an image with a shell: busybox."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from tests.cluster.real_cluster import until
 from tests.isolation import benches
 from tests.isolation.exec_sessions.port_bench import ID, RunningTask
 
-IMAGE = os.environ.get("MESOS_ACTOR_TEST_IMAGE", "")
+IMAGE = os.environ.get("TEST_DOCKER_IMAGE", "")
 
 
-@pytest.mark.skipif(not IMAGE, reason="needs Docker Engine and MESOS_ACTOR_TEST_IMAGE")
+@pytest.mark.skipif(not IMAGE, reason="needs Docker Engine and TEST_DOCKER_IMAGE")
 def test_a_session_has_the_tasks_user_and_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(benches, "DEADLINE_S", 300.0)
     script = "trap 'exit 7' ALRM; echo ready; while :; do sleep 1; done"

@@ -63,7 +63,9 @@ class HttpAgent(Agent):
         # These show an executor only what is its own.
         self.routes["/api/v1/executor"] = Route(self._executor_api.on_request, realm="")
         for kind in RECEIVED:
-            self.routes[f"/mesos.internal.{kind}Message"] = Route(functools.partial(self._native.on_request, kind), "")
+            self.routes[f"/mesos.internal.{kind}Message"] = Route(
+                functools.partial(self._native.on_request, kind), READWRITE
+            )
         self.routes["/api/v1"] = Route(operator_api.on_request, READWRITE)
         self.routes["/state"] = Route(endpoints.state, READONLY)
         for do in (files.browse, files.read, files.download, files.debug):

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from mesos_actor.actors.agent_api import files
+from mesos_actor.actors.agent_api.native_executors import RECEIVED
 from mesos_actor.actors.gateway_parts.answers import WRITERS
 from mesos_actor.actors.http_agent import HttpAgent
 from mesos_actor.protocol.ids import Principal
@@ -118,7 +119,7 @@ def test_strangers_and_foreign_pages_get_nothing_and_an_executor_only_its_own() 
     assert {path for path in paths(scene) if scene.get(path, "").status != 401} == public
     assert {scene.get(path, headers={"origin": "http://other"}).status for path in paths(scene)} == {403}
     allowed = {path for path in paths(scene) if scene.get(path, executor).status != 403 and "/files/" not in path}
-    assert allowed == {*public, "/state"}
+    assert allowed == {*public, "/state", *(f"/mesos.internal.{kind}Message" for kind in RECEIVED)}
     for path in ("/state", "/files/debug"):
         assert [scene.containers[name].encode() in scene.get(path, executor).body for name in "et"] == [True, False]
     for path in ("/files/browse", "/files/read", "/files/download"):

@@ -18,7 +18,7 @@ from mesos_actor.simulation.checks.endpoints import SignalledAfterTheDelay
 from mesos_actor.simulation.checks.health import HealthFollowsProbes
 from mesos_actor.simulation.checks.history import HISTORY
 from mesos_actor.simulation.checks.hosts import CordonsAreRespected
-from mesos_actor.simulation.checks.intruder import INTRUSION
+from mesos_actor.simulation.checks.intruder import INTRUSION, SandboxesArePrivate
 from mesos_actor.simulation.checks.jobs import JOBS
 from mesos_actor.simulation.checks.machines import MACHINES
 from mesos_actor.simulation.checks.orders import ORDERS
@@ -41,6 +41,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, HealthFollowsProbes, GroupsShareTheirFate),
     SignalledAfterTheDelay,
     CopiesKeepTheirDistance,
+    SandboxesArePrivate,
     CordonsAreRespected,
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""

@@ -123,5 +123,5 @@ class SandboxesArePrivate(ClusterInvariant):
             self.fail(f"{event.host} got {type(message).__name__} of another principal's sandbox")
 
 
-INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother, SandboxesArePrivate)
-"""The authorization invariants that `cluster` checks."""
+INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother,)
+"""The invariants that the simulated intruder's requests exercise."""

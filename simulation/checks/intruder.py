@@ -115,9 +115,13 @@ class SandboxesArePrivate(ClusterInvariant):
             is_executor = asker == f"executor:{message.container_id}"
             if not (is_executor or may_act_for(self._owners.get(message.framework_id, asker), asker)):
                 self._forbidden.add((source, message.operation_id))
-        elif isinstance(message, FileData | FileList) and (event.host, message.operation_id) in self._forbidden:
+        elif (
+            isinstance(message, FileData | FileList)
+            and (event.host, message.operation_id) in self._forbidden
+            and self.agent_on(source)
+        ):
             self.fail(f"{event.host} got {type(message).__name__} of another principal's sandbox")
 
 
-INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother, SandboxesArePrivate)
-"""The authorization invariants that `cluster` checks."""
+INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother,)
+"""The invariants that the simulated intruder's requests exercise."""

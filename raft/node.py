@@ -393,8 +393,8 @@ class RegistryPort:
                 message.principal,
             )
             data = encode_proposal(proposal)
-            if text := entry_error(proposal.command, proposal.version, len(data)):
-                self._refuse(sender, message.operation_id, "invalid", text)
+            if problem := entry_error(proposal.command, proposal.version, len(data)):
+                self._refuse(sender, message.operation_id, "invalid", problem)
             else:
                 self._pending[replica.submit(data)] = (term, message.operation_id, sender)
 

@@ -22,7 +22,7 @@ class JournalWriter:
         self.journal = tables.journal
         self.registry = registry
         #: topic -> the position up to which the registry has its events
-        self._written = dict.fromkeys(self.journal.topics, (int(tables.term.number), 0))
+        self._written: dict[str, tuple[int, int]] = dict.fromkeys(self.journal.topics, (tables.term.number, 0))
 
     @recovers(EventsRecord)
     def recovered(self, _ctx: Context, record: EventsRecord) -> None:

@@ -23,16 +23,21 @@ from mesos_actor.protocol.ids import (
     TaskId,
     role_error,
 )
+from mesos_actor.protocol.messages.check_values import Check
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
-from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
+from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult, Teardown
 from mesos_actor.protocol.messages.values import (
+    DEFAULT_KILL_GRACE_MS,
     NO_LIMITS,
     Command,
     ContainerSpec,
     Demand,
     ExecutorInfo,
     FrameworkInfo,
+    GroupVolume,
     Launch,
     Offer,
     OutputLimit,
@@ -66,9 +71,12 @@ class SchedulingActions(Protocol):
         refuse_ms: int,
     ) -> None: ...
     def decline(self, offers: Sequence[Offer | OfferId], refuse_ms: int, why: str) -> None: ...
+    def answer_inverse_offer(self, agent_id: AgentId, accept: bool) -> None: ...
     def revive(self, roles: Sequence[Role]) -> None: ...
     def suppress(self, roles: Sequence[Role]) -> None: ...
     def kill(self, task_id: TaskId, agent_id: AgentId, grace_ms: int, operation_id: OperationId) -> None: ...
+    def signal(self, status: Status, number: int, operation_id: OperationId) -> None: ...
+    def shutdown(self, agent_id: AgentId, executor_id: ExecutorId) -> None: ...
     def acknowledge(self, status: Status) -> None: ...
     def reconcile(self, tasks: Mapping[TaskId, AgentId] | None) -> None: ...
     def message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes, direct: bool) -> None: ...
@@ -82,6 +90,7 @@ class SchedulingActions(Protocol):
         self, status: Status, path: str, data: bytes, offset_bytes: int, end: bool, operation_id: OperationId
     ) -> None: ...
     def answer(self, instruction: Instruction, ok: bool, reason: str, text: str, data: bytes) -> None: ...
+    def order(self, message: SubmitJob | Teardown) -> None: ...
     def stop(self, failover: bool, outcome: str) -> None: ...
 
 
@@ -102,6 +111,9 @@ class Framework(Callbacks):
     labels: Mapping[str, str] = {}
     hostname: str = ""
     webui_url: str = ""
+    handles_drains: ClassVar[bool] = False
+    """True: the framework ends its own tasks and executors on a draining agent (see `on_inverse_offers`), and only a
+    forced drain kills them."""
     manual_acknowledge: ClassVar[bool] = False
     """True: `on_update` does not imply `acknowledge(status)`; until that is called the next update is held back."""
 
@@ -134,6 +146,10 @@ class Framework(Callbacks):
 
     def on_rescinded(self, offer_ids: Sequence[OfferId]) -> None:
         """These offers are no longer valid; tasks launched on them are dropped."""
+
+    def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
+        """Called with all agents that the framework is asked to vacate, whenever that list changes: those with planned
+        maintenance and, with `handles_drains`, those that are draining. The list is empty after a disconnection."""
 
     def on_update(self, status: Status) -> None:
         """Called with a status update. It is acknowledged once this returns and all data persisted here is on disk."""
@@ -203,6 +219,10 @@ class Framework(Callbacks):
         called. `why` is shown by `mesos-actor why`."""
         self._driving().decline(_as_offers(offers), _ms("refuse_s", refuse_s), why)
 
+    def answer_inverse_offer(self, offer: InverseOffer, accept: bool) -> None:
+        """Tell operators, at most once, whether the agent can be vacated in time; see `maintenance list`."""
+        self._driving().answer_inverse_offer(offer.agent_id, accept)
+
     def revive(self, roles: Iterable[str] = ()) -> None:
         """Clear filters and suppression to receive offers again, for these roles or for all."""
         self._driving().revive([Role(role) for role in roles])
@@ -235,6 +255,17 @@ class Framework(Callbacks):
             return
         known = tasks if isinstance(tasks, Mapping) else dict.fromkeys(tasks, "")
         self._driving().reconcile({TaskId(task): AgentId(agent) for task, agent in known.items()})
+
+    def send_signal(self, status: Status, number: int, operation_id: str) -> None:
+        """Signal the command of the task in `status`, at most once, through its agent. `on_operation` gets the result.
+
+        Raises LocalError for a task of a custom executor, an id that is empty or in use, or if no master is connected.
+        """
+        self._driving().signal(status, int(number), OperationId(operation_id))
+
+    def shut_down_executor(self, agent_id: str, executor_id: str) -> None:
+        """Ask a custom executor to end its tasks and exit, at most once. It is killed after its `shutdown_grace_ms`."""
+        self._driving().shutdown(AgentId(agent_id), ExecutorId(executor_id))
 
     def message(self, agent_id: str, executor_id: str, data: bytes, direct: bool = False) -> None:
         """Send bytes to a custom executor, at most once. `direct` bypasses the master, for bulk data; the executor's
@@ -298,7 +329,7 @@ class Framework(Callbacks):
             failover_timeout_ms=round(self.failover_timeout_s * 1000),
             hostname=self.hostname,
             webui_url=self.webui_url,
-            labels=dict(self.labels),
+            labels=dict(self.labels) | ({HANDLES_DRAINS: "true"} if self.handles_drains else {}),
         )
 
     def _driving(self) -> SchedulingActions:
@@ -320,6 +351,13 @@ def command_task(
     container: ContainerSpec | None = None,
     rlimits: Iterable[RLimit] = (),
     output: OutputLimit = OutputLimit(),  # noqa: B008 - frozen
+    health_check: Check | None = None,
+    readiness_check: Check | None = None,
+    check: Check | None = None,
+    kill_grace_s: float = DEFAULT_KILL_GRACE_MS / 1_000,
+    group: str = "",
+    sidecar: bool = False,
+    group_volumes: Iterable[GroupVolume] = (),
 ) -> Task:
     """A task that runs a command. A list is the argument vector, and a string runs through `/bin/sh -c`. An empty
     command with a container image runs the image's default program."""
@@ -336,11 +374,18 @@ def command_task(
             container=container,
             rlimits=tuple(rlimits),
             output=output,
+            group_volumes=tuple(group_volumes),
         ),
         name=name or task_id,
         labels=dict(labels or {}),
         max_completion_ms=_ms("max_completion_s", max_completion_s),
         limits=limits,
+        health_check=health_check,
+        readiness_check=readiness_check,
+        check=check,
+        kill_grace_ms=_ms("kill_grace_s", kill_grace_s),
+        group=group,
+        sidecar=sidecar,
     )
 
 

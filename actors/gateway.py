@@ -15,7 +15,7 @@ from mesos_actor.actors.gateway_parts.admission import Admission
 from mesos_actor.actors.gateway_parts.endpoint_orders import EndpointOrders
 from mesos_actor.actors.gateway_parts.endpoints import Endpoints
 from mesos_actor.actors.gateway_parts.event_streams import EventStreams
-from mesos_actor.actors.gateway_parts.facts import Facts
+from mesos_actor.actors.gateway_parts.facts import MEASURE_TERM, Facts
 from mesos_actor.actors.gateway_parts.feed import Feed
 from mesos_actor.actors.gateway_parts.mirror import Mirror
 from mesos_actor.actors.gateway_parts.mirror_events import Event
@@ -28,6 +28,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import FrameworkOpened, FrameworkOver
 from mesos_actor.protocol.messages.http import ActorFailed, HttpGone, HttpRequest, PeerGone
 from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.protocol.senders import Sender
 
 PARTS = (Feed, Orders, EventStreams, Facts, Admission)
@@ -41,6 +42,8 @@ class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
     """Addresses of the masters, this host's master first."""
     hostname: str
     """The host name reported to clients."""
+    attributes: Attributes = Attributes()
+    """The host's attributes, which give the master's fault domain."""
 
 
 class MasterGateway(Actor):
@@ -50,7 +53,7 @@ class MasterGateway(Actor):
         self.feed = Feed(settings.masters, Mirror(), self._tell, self._is_streamed)
         self.orders = Orders(lambda: self.feed.leader)
         self.streams = EventStreams(self.feed.mirror)
-        self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname)
+        self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
         self.admission = Admission(lambda: self.feed.leader)
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
@@ -118,5 +121,5 @@ class MasterGateway(Actor):
     @handles(Refused, sender=Sender.ASKED)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Pass the leader's refusal to the order or the watch that it concerns."""
-        if not self.orders.refused(ctx, message):
+        if message.operation_id != MEASURE_TERM and not self.orders.refused(ctx, message):
             self.feed.refused(ctx, sender, message)

@@ -9,7 +9,7 @@ import msgspec
 
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 
@@ -63,6 +63,9 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     master admits no new agents or frameworks and transfers leadership. The condition clears at twice this value."""
     registry_max_age_ms: int = 14 * 24 * 3600 * 1000
     """Unreachable agents and removed frameworks are forgotten after this (Mesos: 2 weeks)."""
+    event_write_delay_ms: int = 1_000
+    """How long new events of the journal are collected for one registry write; ten times as long for events of
+    frameworks. 0: events are not written, and are lost with the leader."""
 
 
 class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
@@ -83,6 +86,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The host's boot id, which the daemon fills in."""
     moved: bool = False
     """The work directory was moved here from another machine or disk, and is no longer used there."""
+    docker_volumes: tuple[str, ...] = ()
+    """The named Docker volumes that tasks may mount, each as `PRINCIPAL=VOLUME`."""
     http_endpoint: str = ""
     """`host:port` of the agent's HTTP API; empty: it has none. Follows from `--http` and `--agent-http-port`."""
     registration_backoff_ms: int = 1_000

@@ -22,13 +22,10 @@ from mesos_actor.runtime.local_processes import (
     free_ports,
 )
 
-_TICKS = os.sysconf("SC_CLK_TCK")
-
 
 def cpu_s(pid: int) -> float:
-    """User and system time of one process, without its children."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS
+    """User and system time of one process, without its children. Unlike /proc, its CPU clock counts nanoseconds."""
+    return time.clock_gettime(~pid << 3 | 2)  # Linux's clock_getcpuclockid(3), which Python lacks
 
 
 def memory_mib(pid: int, kind: str = "Pss") -> float:
@@ -63,11 +60,11 @@ class LocalCluster(ClusterProcesses):
         """The number of the master at `tcp://host:port/master`."""
         return self.masters.split(",").index(address.removeprefix("tcp://").partition("/")[0])
 
-    def add_agent(self, name: str, resources: str) -> str:
+    def add_agent(self, name: str, resources: str, *more: str) -> str:
         """Start an agent; returns its `host:port`. Its launcher is in `pids` as `<name>.launcher`."""
         options = ["--as", "agent", "--masters", self.masters, "--resources", resources, "--hostname", name]
         options += ["--isolation", "process"]  # as in all earlier results; benchmarks/isolation.py compares both
-        where = self._start(name, *options)
+        where = self._start(name, *options, *more)
         deadline = time.monotonic() + START_LIMIT_S
         while not (launcher := self.launcher_pid(name)):
             if time.monotonic() > deadline:

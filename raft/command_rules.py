@@ -6,19 +6,38 @@ from collections.abc import Mapping
 
 from mesos_actor.protocol.ids import FrameworkId, Principal
 from mesos_actor.protocol.messages.registry import (
+    FIRST_VERSION,
     AdmitFramework,
+    AppendToJob,
     Command,
+    CreateJob,
     FrameworkRecord,
     RemoveFramework,
     UpdateFramework,
 )
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.raft.accounts import size_of
+from mesos_actor.raft.segment import MAX_COMMAND_BYTES
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""
 MAX_INFO_BYTES = 64 << 10
 """The maximum size of a FrameworkInfo."""
+
+
+def needed_version(command: Command) -> int:
+    """The version to write the command with. Version 3 only adds commands, so a downgrade works until one is used."""
+    return FIRST_VERSION.get(type(command), 2)
+
+
+def entry_error(command: Command, version: int, size_bytes: int) -> str | None:
+    """Why the command must not enter a log whose readers know the rules up to `version`, or None."""
+    kind = type(command).__name__
+    if FIRST_VERSION.get(type(command), 1) > version:
+        return f"{kind} needs this release on every master: upgrade or start the others"
+    if size_bytes > MAX_COMMAND_BYTES:
+        return f"{kind} has {size_bytes} bytes; at most {MAX_COMMAND_BYTES} can be kept"
+    return None
 
 
 def size_error(command: Command) -> str | None:
@@ -29,6 +48,8 @@ def size_error(command: Command) -> str | None:
         value = getattr(command, name)
         if type(value) is str and len(value) > MAX_STRING_LENGTH and name != "outcome":
             return f"{kind}.{name} has {len(value)} characters; at most {MAX_STRING_LENGTH} are kept: use a shorter one"
+    if isinstance(command, CreateJob):
+        return size_error(command.admit)
     return info_error(command) if isinstance(command, AdmitFramework) else None
 
 
@@ -51,7 +72,9 @@ def ownership_error(
         case AdmitFramework():
             allowed = may_act_for(command.info.principal, principal)
             text = f"A framework of '{command.info.principal}' is not for '{principal}' to subscribe"
-        case UpdateFramework() | RemoveFramework():
+        case CreateJob() if not command.framework_id:
+            return ownership_error(frameworks, command.admit, principal)
+        case UpdateFramework() | RemoveFramework() | CreateJob() | AppendToJob():
             record = frameworks.get(command.framework_id)
             allowed = record is None or may_act_for(record.info.principal, principal)
             text = f"Framework {command.framework_id} belongs to another principal than '{principal}'"

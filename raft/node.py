@@ -18,6 +18,7 @@ from mesos_actor.protocol.ids import Address, ClusterId, Node, OperationId, Prin
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.raft import (
     Appended,
     AppendEntries,
@@ -40,13 +41,13 @@ from mesos_actor.protocol.messages.registry import (
     Propose,
 )
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.protocol.messages.values import Location
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.raft import operator_requests
+from mesos_actor.raft.command_rules import entry_error, needed_version
 from mesos_actor.raft.files import Files
-from mesos_actor.raft.log import MAX_COMMAND_BYTES, write_identity
+from mesos_actor.raft.log import write_identity
 from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.raft.open_directory import Start, names_of, open_directory
 from mesos_actor.raft.progress import Clocks
@@ -336,11 +337,11 @@ class RegistryPort:
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
-        replica = self.replica
-        due = replica.engine.applied_index - replica.snapshot_index >= self.settings.compact_entries
+        replica, entries = self.replica, self.replica.engine.applied_index - self.replica.snapshot_index
+        due, keep = self.settings.compaction(entries, replica.applied_bytes)
         if (due or replica.members.changed) and self._now_s() >= self._compact_at_s:
             try:
-                size = replica.take_snapshot(self.settings.keep_entries)
+                size = replica.take_snapshot(keep)
             except DiskFull as error:
                 self._compact_at_s = self._now_s() + COMPACT_AGAIN_S
                 self._log("registry_snapshot_waits", "warning", text=str(error))
@@ -388,15 +389,12 @@ class RegistryPort:
                 message.term,
                 message.command,
                 message.request_id,
-                replica.members.version,
+                min(replica.members.version, needed_version(message.command)),
                 message.principal,
             )
             data = encode_proposal(proposal)
-            if len(data) > MAX_COMMAND_BYTES:
-                text = (
-                    f"{type(message.command).__name__} has {len(data)} bytes; at most {MAX_COMMAND_BYTES} can be kept"
-                )
-                self._refuse(sender, message.operation_id, "invalid", text)
+            if problem := entry_error(proposal.command, proposal.version, len(data)):
+                self._refuse(sender, message.operation_id, "invalid", problem)
             else:
                 self._pending[replica.submit(data)] = (term, message.operation_id, sender)
 

@@ -14,6 +14,7 @@ from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
 from mesos_actor.actors.agent_parts.launches import TaskOutcome, absent_outcome
+from mesos_actor.actors.agent_parts.sandbox_owners import OWNER_PREFIX
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.actors.agent_parts.update_streams import Stream
@@ -74,9 +75,10 @@ class Recovery:
     def load(self, ctx: Context, records: Mapping[str, Record]) -> None:
         """Rebuild frameworks, executors, tasks and streams from their records, then ask for their containers."""
         self._began_us = ctx.now_us
+        self._workload.owners.restore(records)
         ended = acknowledged_streams(records)
         for key, record in records.items():
-            if isinstance(record, AgentFrameworkRecord):
+            if isinstance(record, AgentFrameworkRecord) and not key.startswith(OWNER_PREFIX):
                 framework = HostedFramework(record.framework_id, record.info)
                 self._workload.frameworks[record.framework_id] = framework
             elif isinstance(record, StreamRecord) and key not in ended:
@@ -103,6 +105,7 @@ class Recovery:
             ctx.warn("record_without_framework", framework=record.framework_id)
             return
         executor = Executor(record.framework_id, record.role, record.executor, record.container_id)
+        executor.must_stop = record.must_stop
         self._workload.add_executor(framework, executor)
 
     def _load_task(self, ctx: Context, record: TaskRecord) -> None:
@@ -119,6 +122,7 @@ class Recovery:
         elif not stream.history:
             stream.history.append((stream.running_since_us or launched_us, stream.state, "", ""))
         run = TaskRun(record.framework_id, record.role, record.task, record.container_id, stream)
+        run.group_container = record.group_container
         self._workload.add_run(framework, run)
         if record.task.executor is None:
             if stream.terminal:
@@ -177,7 +181,8 @@ class Recovery:
     def _recover_running(self, ctx: Context, run: TaskRun) -> None:
         """Recover a running task. No update is needed, unless RUNNING was never reported or a kill was in progress."""
         if run.stream.state is TaskState.KILLING:
-            self._tasks.kill(ctx, run, max(0, run.task.kill_grace_ms))
+            grace_ms = run.stream.kill_grace_ms
+            self._tasks.kill(ctx, run, max(0, run.task.kill_grace_ms) if grace_ms is None else grace_ms)
         self._tasks.running(ctx, run)
         if run.stream.running_since_us:
             self._tasks.limit(ctx, run)

@@ -10,6 +10,7 @@ from collections import Counter, deque
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.check_results import is_healthy, with_checks
 from mesos_actor.actors.agent_parts.launches import TaskOutcome, run_id
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.update_streams import Stream, UpdateStreams
@@ -17,13 +18,17 @@ from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun, Wo
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.actors.task_history import with_killer
-from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, TaskId
+from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, TaskId, local
 from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
+from mesos_actor.protocol.messages.check_values import CheckState
+from mesos_actor.protocol.messages.checks import StopChecks
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, Update
 from mesos_actor.protocol.messages.values import Status, TaskReport
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
+CHECKS = local("checks")
 UPDATES_TIMER = "updates"
 SAVE_TIMER = "acknowledgements"
 COMPLETION_TIMER = "completion:"
@@ -60,6 +65,7 @@ class StatusUpdates:
         self._unheard: deque[TaskReport] = deque(maxlen=MAX_UNHEARD)
         #: reports of such tasks since the agent last registered
         self.unasked = 0
+        self._has_registered = False
         self.streams = streams
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()
@@ -71,7 +77,22 @@ class StatusUpdates:
         if not self._workload.frameworks[run.framework_id].leaving:
             self._send_outcome(ctx, run, TaskOutcome(state, reason, message))
 
-    def _send_outcome(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
+    def send_check_result(self, ctx: Context, run: TaskRun, purpose: str, message: str) -> None:
+        """Send a reliable RUNNING update, because the check with this purpose has a new result."""
+        self._send_outcome(ctx, run, TaskOutcome(TaskState.RUNNING, Reason.NONE, message), purpose)
+
+    def send_health(self, ctx: Context, run: TaskRun, state: CheckState) -> None:
+        """Tell only the master of a change in health, by resending a pending update with `latest_healthy`."""
+        stream, healthy = run.stream, is_healthy(run.task, state, self._uses_mesos_api(run))
+        if healthy != stream.healthy:
+            stream.healthy = healthy
+            ctx.persist(stream.record_key, self.streams.save(stream))
+            self._send(ctx, self.streams.oldest(stream))
+
+    def _uses_mesos_api(self, run: TaskRun) -> bool:
+        return self._workload.frameworks[run.framework_id].info.capabilities is not None
+
+    def _send_outcome(self, ctx: Context, run: TaskRun, outcome: TaskOutcome, changed_check: str = "") -> None:
         stream = run.stream
         status = Status(
             stream.task_id,
@@ -87,12 +108,20 @@ class StatusUpdates:
             exit_status=outcome.exit_status,
             signal=outcome.signal,
             statistics=outcome.statistics,
+            group_executor=run.task.group_executor,
         )
+        if stream.checks is not None:
+            status = replace(status, changed_check=changed_check)
+            status = with_checks(status, run.task, stream.checks, self._uses_mesos_api(run))
+            if outcome.state is TaskState.KILLING:
+                ctx.send(CHECKS, StopChecks(run.container_id))
         self.record(ctx, stream, status, run=run)
 
     def record(self, ctx: Context, stream: Stream, status: Status, name: str = "", run: TaskRun | None = None) -> None:
         """Persist a new status of a stream, then forward it in order. `run` is the task, if this agent has it."""
         self.counts[status.state] += 1
+        if run is not None and run.killed_by == DRAIN and status.state is TaskState.KILLED:
+            status = replace(status, killed_by=DRAIN)  # the next leader would not know
         update = self.streams.add(stream, status, ctx.now_us, name)
         if run is not None and stream.terminal:
             if run.killed_by and status.state is TaskState.KILLED:
@@ -130,6 +159,8 @@ class StatusUpdates:
         else:
             self._workload.containers.pop(run.container_id, None)
             self._workload.counters.executors_terminated += 1
+        if run.stream.checks is not None:
+            ctx.send(CHECKS, StopChecks(run.container_id))
         if run.task.max_completion_ms > 0:
             self._workload.limited.pop(run.stream.run_id, None)
             ctx.cancel_timer(COMPLETION_TIMER + run.stream.run_id)
@@ -172,6 +203,7 @@ class StatusUpdates:
     def forget_if_empty(self, ctx: Context, framework: HostedFramework) -> None:
         if framework.empty and self._workload.remove_framework(framework):
             ctx.persist(framework.record_key, None)
+            self._workload.owners.remember(ctx, framework.framework_id, framework.info.principal)
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the updates of a removed framework, and forget its ended tasks at once."""
@@ -264,8 +296,12 @@ class StatusUpdates:
     def resume(self, ctx: Context) -> None:
         """Send all unacknowledged updates after the agent has registered."""
         self._send(ctx, self.streams.resume(ctx.now_us))
-        self.unasked = 0
+        self.unasked, self._has_registered = 0, True
         self._tell_unheard(ctx)
+
+    def sent_reports(self) -> int:
+        """Return the value of `RegisterAgent.reports`. A restart or a full queue may have dropped unsent reports."""
+        return self.unasked if self._has_registered and len(self._unheard) < MAX_UNHEARD else -1
 
     def _send(self, ctx: Context, updates: list[Update]) -> None:
         for update in updates:

@@ -13,6 +13,9 @@ from typing import Any
 import msgspec
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.gateway_parts.discovery import discovery_json
+from mesos_actor.actors.gateway_parts.domains import domain_field
+from mesos_actor.actors.gateway_parts.host_json import cordon_fields
 from mesos_actor.actors.gateway_parts.message_parts import KeptTexts
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.actors.gateway_parts.mirrored_words import (
@@ -160,7 +163,7 @@ def _description(agent: MirroredAgent) -> tuple[bytes, bytes]:
         "reserved_resources": {role: resources_json((own,)) for role, own in by_role(resources).items()},
         "unreserved_resources": _bundle_json(Resources(tuple(one for one in resources if one.role == "*"))),
         "active": is_active(row),
-        "deactivated": False,
+        **cordon_fields(row, v0=True),
         "version": MESOS_VERSION,
         "capabilities": AGENT_CAPABILITIES,
     }
@@ -175,6 +178,7 @@ def recovered_agent_json(agent: MirroredAgent) -> Json:
         "hostname": info.hostname,
         "port": agent_port(info),
         "attributes": attributes_json(info.attributes),
+        **domain_field(info.attributes),
     }
 
 
@@ -294,7 +298,7 @@ def task_json(row: TaskRow) -> Json:
         statuses.append(status)
     if statuses and row.healthy is not None:
         statuses[-1]["healthy"] = row.healthy
-    found = {
+    found: Json = {
         "id": row.task_id,
         "name": row.name or row.task_id,
         "framework_id": row.framework_id,
@@ -307,4 +311,6 @@ def task_json(row: TaskRow) -> Json:
     }
     if row.labels:
         found["labels"] = labels_json(row.labels)
+    if row.discovery is not None:
+        found["discovery"] = discovery_json(row.discovery)
     return found

@@ -17,6 +17,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
+from mesos_actor.actors.gateway_parts.domains import REMOTE, REMOTE_REFUSE_MS, domain_field, is_remote
+from mesos_actor.actors.gateway_parts.inverse_offers import InverseOfferBook
 from mesos_actor.actors.gateway_parts.live_tasks import LiveTasks
 from mesos_actor.actors.gateway_parts.scheduler_calls import Calls
 from mesos_actor.actors.gateway_parts.status_texts import as_in_mesos
@@ -37,10 +39,12 @@ from mesos_actor.actors.leader_search import LeaderSearch
 from mesos_actor.protocol.ids import Address, FrameworkId, Node, OperationId, Principal, Role, TaskId, local, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
+from mesos_actor.protocol.messages.hosts import InverseOffers
 from mesos_actor.protocol.messages.http import HttpGone
 from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
     AgentLost,
+    Decline,
     ExecutorLost,
     FromExecutor,
     Heartbeat,
@@ -56,7 +60,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from mesos_actor.protocol.messages.values import Offer, Status
+from mesos_actor.protocol.messages.values import Filters, Offer, Status
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
@@ -109,6 +113,7 @@ class HttpFramework(Actor):
         self.open = False
         """Whether SUBSCRIBED was sent to the client."""
         self.offers: dict[str, Offer] = {}
+        self.inverse_offers = InverseOfferBook()
         self.deliveries = Deliveries()
         #: unacknowledged updates of each task, oldest first; only the first was sent
         self.updates: dict[TaskId, deque[Status]] = {}
@@ -230,6 +235,7 @@ class HttpFramework(Actor):
 
     def _lose_leader(self, ctx: Context) -> None:
         """Forget the leader and rescind its offers. Tasks and the client's stream continue."""
+        self.on_inverse_offers(ctx, self.leader, InverseOffers())
         self.leader = Address("")
         self.attempt += 1
         self.tasks.doubt()
@@ -344,9 +350,22 @@ class HttpFramework(Actor):
     def on_offers(self, ctx: Context, sender: Address, message: Offers) -> None:
         if sender != self.leader:
             return
-        self.offers.update((offer.offer_id, offer) for offer in message.offers)
-        offers = [offer_json(offer, self.framework_id, self.has) for offer in message.offers]
-        self.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
+        offers, master = [], self.request.master
+        for offer in message.offers:
+            # Without the master's domain, a scheduler could not tell which region is local.
+            domain = domain_field(offer.attributes) if "domain" in master else {}
+            if domain and not self.has.region_aware and is_remote(offer.attributes, master):
+                self.tell(ctx, Decline(self.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), REMOTE))
+            else:
+                self.offers[offer.offer_id] = offer
+                offers.append(offer_json(offer, self.framework_id, self.has) | domain)
+        if offers:
+            self.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
+
+    @handles(InverseOffers, sender=Sender.ANYBODY)
+    def on_inverse_offers(self, ctx: Context, sender: Address, message: InverseOffers) -> None:
+        if sender == self.leader and (events := self.inverse_offers.update(ctx, self.framework_id, message.offers)):
+            self.events(ctx, *events)
 
     @handles(Rescind, sender=Sender.ANYBODY)
     def on_rescind(self, ctx: Context, sender: Address, message: Rescind) -> None:
@@ -381,7 +400,7 @@ class HttpFramework(Actor):
             return
         self.tasks.update(status)
         waiting = self.updates.setdefault(status.task_id, deque())
-        if status.state is TaskState.RUNNING and not (waiting or status.executor_id):
+        if status.state is TaskState.RUNNING and not (waiting or status.executor_id or status.changed_check):
             waiting.append(replace(status, state=TaskState.STARTING, message="", update_id=status.update_id + STARTING))
         waiting.append(status)
         if uuid_of(waiting[0].update_id) not in self.told:

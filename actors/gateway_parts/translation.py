@@ -8,10 +8,15 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any, NamedTuple
 
+import msgspec
+
+from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_of, check_status_json
+from mesos_actor.actors.gateway_parts.discovery import discovery_of
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId, id_error
+from mesos_actor.protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
 from mesos_actor.protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     UNLIMITED,
@@ -19,14 +24,17 @@ from mesos_actor.protocol.messages.values import (
     ContainerSpec,
     ExecutorInfo,
     FrameworkInfo,
+    GroupVolume,
     Offer,
     PortMapping,
     Status,
     Task,
     TaskLimits,
+    Unavailability,
     Uri,
     Volume,
 )
+from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import MILLI, Attributes, Resources
 from mesos_actor.protocol.resources.entry import json_of
 from mesos_actor.protocol.task_state import Reason, TaskState
@@ -34,6 +42,8 @@ from mesos_actor.protocol.task_state import Reason, TaskState
 Json = dict[str, Any]
 
 MILLISECOND_NS = 1_000_000
+MAX_CACHED, MAX_CACHED_BYTES = 256, 2_048
+"""Limits on the entries of this module's caches, and on one cached list of resources."""
 MAX_LIMIT = 1e12
 """A limit of this many cpus or MiB counts as infinite."""
 ORDER = {"ports": 0, "cpus": 1, "mem": 2, "disk": 3}
@@ -63,13 +73,18 @@ class Capabilities(NamedTuple):
     reservation_refinement: bool = False
     partition_aware: bool = False
     task_killing_state: bool = False
+    region_aware: bool = False
 
 
 def capabilities_of(info: Json) -> Capabilities:
     """Return the capabilities in a mesos.v1.FrameworkInfo."""
     has = {one.get("type") for one in info.get("capabilities", ())}
     return Capabilities(
-        "MULTI_ROLE" in has, "RESERVATION_REFINEMENT" in has, "PARTITION_AWARE" in has, "TASK_KILLING_STATE" in has
+        "MULTI_ROLE" in has,
+        "RESERVATION_REFINEMENT" in has,
+        "PARTITION_AWARE" in has,
+        "TASK_KILLING_STATE" in has,
+        "REGION_AWARE" in has,
     )
 
 
@@ -118,6 +133,13 @@ def resources_json(resources: Resources, role: str, has: Capabilities) -> list[J
 
 def resources_of(entries: Iterable[Json]) -> Resources:
     """Convert mesos.v1.Resource messages of either reservation format. Raises InvalidInput with Mesos' text."""
+    packed = msgspec.msgpack.encode(list(entries))  # most tasks of a framework have equal resources
+    return (_resources_in if len(packed) <= MAX_CACHED_BYTES else _resources_in.__wrapped__)(packed)
+
+
+@lru_cache(MAX_CACHED)
+def _resources_in(packed: bytes) -> Resources:
+    entries: list[Json] = msgspec.msgpack.decode(packed)
     found = []
     for one in entries:
         value = one.get("scalar", {}).get("value", 1.0)
@@ -153,8 +175,14 @@ def attributes_json(attributes: Attributes) -> list[Json]:
 
 def url_json(host: str, address: str, port: int) -> Json:
     """Return the mesos.v1.URL of an agent. The IP address is taken from its actor's `address`."""
-    ip = address.removeprefix("tcp://").rpartition("/")[0].rpartition(":")[0].strip("[]")
+    ip = host_of(Address(address))
     return {"scheme": "http", "address": {"hostname": host, "ip": ip, "port": port}, "path": "/slave(1)"}
+
+
+def unavailability_json(period: Unavailability) -> Json:
+    """A mesos.v1.Unavailability."""
+    duration = {} if period.duration_ns is None else {"duration": {"nanoseconds": period.duration_ns}}
+    return {"start": {"nanoseconds": period.start_ns}, **duration}
 
 
 def offer_json(offer: Offer, framework_id: str, has: Capabilities) -> Json:
@@ -169,6 +197,8 @@ def offer_json(offer: Offer, framework_id: str, has: Capabilities) -> Json:
     }
     if offer.attributes.entries:
         found["attributes"] = attributes_json(offer.attributes)
+    if offer.unavailability is not None:
+        found["unavailability"] = unavailability_json(offer.unavailability)
     if offer.executor_ids:
         found["executor_ids"] = [{"value": executor_id} for executor_id in offer.executor_ids]
     if has.multi_role:
@@ -183,8 +213,6 @@ def task_of(info: Json) -> Task:
     """Convert a mesos.v1.TaskInfo. Raises InvalidInput if the task is invalid or needs an unsupported feature."""
     if ("command" in info) == ("executor" in info):
         raise InvalidInput("Task should have at least one (but not both) of CommandInfo or ExecutorInfo present")
-    if "health_check" in info or "check" in info:
-        raise InvalidInput("Task uses a health check or a check, which this cluster does not make yet")
     resources = resources_of(info.get("resources", ()))
     if not resources and "command" in info:
         raise InvalidInput("Task uses no resources")
@@ -192,6 +220,8 @@ def task_of(info: Json) -> Task:
         raise InvalidInput(problem)
     if info.get("max_completion_time", {}).get("nanoseconds", 0) < 0:
         raise InvalidInput("Task's `max_completion_time` must be non-negative")
+    if info.get("kill_policy", {}).get("grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("Task's 'kill_policy.grace_period' must be non-negative")
     grace = info.get("kill_policy", {}).get("grace_period")
     return Task(
         task_id=TaskId(info["task_id"]["value"]),
@@ -199,11 +229,14 @@ def task_of(info: Json) -> Task:
         command=command_of(info["command"], info.get("container")) if "command" in info else None,
         executor=executor_of(info["executor"]) if "executor" in info else None,
         name=info["name"],
+        discovery=discovery_of(info["discovery"]) if "discovery" in info else None,
         data=info.get("data", b""),
         kill_grace_ms=DEFAULT_KILL_GRACE_MS if grace is None else duration_ms(grace),
         max_completion_ms=duration_ms(info["max_completion_time"]) if "max_completion_time" in info else 0,
         labels=labels_of(info),
         limits=limits_of(info.get("limits", {})),
+        health_check=check_of(info, "health_check"),
+        check=check_of(info, "check"),
     )
 
 
@@ -226,7 +259,9 @@ def duration_ms(duration: Json) -> int:
 def executor_of(info: Json) -> ExecutorInfo:
     """Convert a mesos.v1.ExecutorInfo. Raises InvalidInput."""
     if info.get("type", "CUSTOM") == "DEFAULT" or "command" not in info:
-        raise InvalidInput("The default executor is not part of this cluster yet; use a command, or an executor's own")
+        raise InvalidInput("An executor of LAUNCH needs a command; the default executor is for LAUNCH_GROUP")
+    if info.get("shutdown_grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("ExecutorInfo's 'shutdown_grace_period' must be non-negative")
     return ExecutorInfo(
         executor_id=ExecutorId(info["executor_id"]["value"]),
         command=command_of(info["command"], info.get("container")),
@@ -253,7 +288,15 @@ def command_of(info: Json, container: Json | None) -> Command:
         user=info.get("user", ""),
         container=None if container is None else container_of(container),
         terminal=container is not None and "tty_info" in container and container.get("type") != "DOCKER",
+        group_volumes=tuple(filter(None, map(_group_volume_of, (container or {}).get("volumes", ())))),
     )
+
+
+def _group_volume_of(info: Json) -> GroupVolume | None:
+    source = info.get("source", {}).get("sandbox_path", {})
+    if source.get("type") != "PARENT":
+        return None
+    return GroupVolume(source["path"], info["container_path"], info.get("mode") == "RO")
 
 
 def uri_of(info: Json) -> Uri:
@@ -261,8 +304,21 @@ def uri_of(info: Json) -> Uri:
         path=info["value"],
         output_file=info.get("output_file", ""),
         executable=info.get("executable", False),
-        extract=info.get("extract", True) and not info.get("executable", False),
+        cache=info.get("cache", False),
+        auto_extract=info.get("extract", True) and not info.get("executable", False),
     )
+
+
+def volume_of(info: Json) -> Volume:
+    """Convert a mesos.v1.Volume. Raises InvalidInput."""
+    target, read_only, source = info["container_path"], info.get("mode") == "RO", info.get("source", {})
+    if "host_path" in info:
+        return Volume(info["host_path"], target, read_only)
+    if (named := source.get("docker_volume")) is None:
+        raise InvalidInput(f"Volume at '{target}' needs a 'host_path' or a PARENT sandbox path or a 'docker_volume'")
+    if named.get("driver_options", {}).get("parameter"):
+        raise InvalidInput(f"Volume at '{target}' has 'driver_options'; give them to `docker volume create` instead")
+    return Volume("", target, read_only, name=named["name"], driver=named.get("driver", ""))
 
 
 def container_of(info: Json) -> ContainerSpec | None:
@@ -270,11 +326,7 @@ def container_of(info: Json) -> ContainerSpec | None:
     docker = info.get("type") == "DOCKER"
     own = info.get("docker", {}) if docker else info.get("mesos", {}).get("image", {}).get("docker", {})
     image = own.get("image" if docker else "name", "")
-    volumes = []
-    for one in info.get("volumes", ()):
-        if "host_path" not in one:
-            raise InvalidInput(f"Volume at '{one.get('container_path', '')}' has no 'host_path', the only source known")
-        volumes.append(Volume(one["host_path"], one["container_path"], one.get("mode") == "RO"))
+    volumes = [volume_of(one) for one in info.get("volumes", ()) if _group_volume_of(one) is None]
     if not (image or volumes):
         return None
     bridge = own.get("network") == "BRIDGE"
@@ -304,6 +356,7 @@ def state_name(state: TaskState, has: Capabilities) -> str:
     return f"TASK_{state}"
 
 
+@lru_cache(MAX_CACHED)
 def uuid_of(update_id: str) -> bytes:
     """An RFC 4122 UUID that is always the same for an update."""
     return _as_uuid(hashlib.blake2b(update_id.encode(), digest_size=16).digest())
@@ -335,14 +388,18 @@ def status_json(status: Status, has: Capabilities) -> Json:
     found["timestamp"] = status.timestamp_us / 1_000_000
     if status.healthy is not None:
         found["healthy"] = status.healthy
+    if status.check_status is not None:
+        found["check_status"] = check_status_json(status.check_status)
     found["source"] = f"SOURCE_{status.source}"
-    reason = REASONS.get(status.reason, status.reason)
+    reason = CHECK_REASONS.get(status.changed_check) or REASONS.get(status.reason, status.reason)
+    if status.killed_by == DRAIN:
+        reason = "AGENT_DRAINING"
     if reason:
         found["reason"] = f"REASON_{reason}"
     if status.update_id:
         found["uuid"] = uuid_of(status.update_id)
     if status.update_id or status.executor_id:
-        found["executor_id"] = {"value": status.executor_id or status.task_id}
+        found["executor_id"] = {"value": status.executor_id or status.group_executor or status.task_id}
     if status.labels:
         found["labels"] = {"labels": [{"key": key, "value": value} for key, value in status.labels]}
     if status.container_id:

@@ -28,10 +28,12 @@ from mesos_actor.protocol.ids import (
     UpdateId,
     node_of,
 )
+from mesos_actor.protocol.messages.hosts import MachineId, Maintenance
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
-from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.messages.values import AgentInfo, Status, Unavailability
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
+from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
 __all__ = ["AgentEntry", "ClusterState", "ExecutorEntry", "FrameworkEntry", "TaskEntry"]
 
@@ -70,8 +72,14 @@ class ClusterState:
         self.agents_on: dict[Node, dict[AgentEntry, None]] = {}
         self.frameworks_on: dict[Node, dict[FrameworkEntry, None]] = {}
         self.agent_with: dict[str, AgentEntry] = {}
+        self._executor_agents: dict[FrameworkId, dict[AgentId, None]] = {}
         self._freed: dict[Key, list[Resources]] = {}
         self._number = 0
+        self.maintenance = Maintenance()
+        self._schedule: dict[MachineId, Unavailability] = {}
+        self._down: set[MachineId] = set()
+        #: agents that are draining or in the maintenance schedule
+        self.vacating: dict[AgentId, AgentEntry] = {}
 
     def next_number(self) -> int:
         self._number += 1
@@ -89,8 +97,39 @@ class ClusterState:
             self.agent_with[record.registration] = entry
             self.not_reregistered[record.agent_id] = None
         entry.info = record.info
+        self.apply_schedule(entry)
         self.changes.note(("agent", record.agent_id))
         return entry
+
+    def any_agent(self, agent_id: AgentId) -> AgentEntry | AgentRecord | None:
+        """Return the agent in any state, or None if it is unknown."""
+        return self.agents.get(agent_id) or self.inactive_agents.get(agent_id)
+
+    def set_maintenance(self, maintenance: Maintenance) -> None:
+        """Replace the schedule. The caller applies it to each agent."""
+        self.maintenance = maintenance
+        self._schedule = {canonical(one): w.unavailability for w in maintenance.windows for one in w.machines}
+        self._down = set(map(canonical, maintenance.down))
+        self.changes.note(("master",))
+
+    def is_down(self, info: AgentInfo) -> bool:
+        """Whether the agent's machine is down for maintenance."""
+        return bool(self._down) and not self._down.isdisjoint(machine_ids(info))
+
+    def apply_schedule(self, entry: AgentEntry) -> bool:
+        """Update what follows from the schedule and the agent's cordon. Returns whether its maintenance has changed."""
+        ids = machine_ids(entry.info) if self._schedule else ()
+        planned = next((self._schedule[one] for one in ids if one in self._schedule), None), self.is_down(entry.info)
+        changed = planned != (entry.unavailability, entry.down)
+        entry.unavailability, entry.down = planned
+        entry.drained = entry.drained and entry.drain is not None
+        if entry.drain or entry.unavailability:
+            self.vacating[entry.agent_id] = entry
+        else:
+            self.vacating.pop(entry.agent_id, None)
+        if changed or entry.agent_id not in self.vacating:
+            entry.answers.clear()
+        return changed
 
     def connect_agent(self, entry: AgentEntry, where: Address) -> None:
         """Bind the agent to the address `where`, replacing any other agent there."""
@@ -117,6 +156,7 @@ class ClusterState:
         self._unbind_agent(entry)
         entry.connected = False
         del self.agents[entry.agent_id]
+        self.vacating.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)
         if self.agent_with.get(entry.registration) is entry:
             del self.agent_with[entry.registration]
@@ -160,6 +200,11 @@ class ClusterState:
         entry.address, entry.connected = Address(""), False
         self.changes.note(("framework", entry.framework_id))
 
+    def agents_of(self, entry: FrameworkEntry) -> list[AgentEntry]:
+        """Return the agents with tasks or executors of the framework, oldest first, without visiting the others."""
+        ids = {*self._executor_agents.get(entry.framework_id, ()), *(task.agent_id for task in entry.tasks.values())}
+        return sorted(filter(None, map(self.agents.get, ids)), key=lambda agent: agent.number)
+
     def forget_framework(self, entry: FrameworkEntry, record: FrameworkRecord) -> None:
         """Remove a framework. Its tasks and executors must be removed from their agents first."""
         assert not entry.tasks
@@ -168,7 +213,7 @@ class ClusterState:
             self.reach(entry, task_id)
         del self.frameworks[entry.framework_id]
         self.removed[entry.framework_id] = record
-        entry.unregistered_us = record.since_us
+        entry.unregistered_us, entry.job = record.since_us, None
         if len(self.completed) == self.completed.maxlen and self.completed:
             self.changes.note(("framework", self.completed[0].framework_id))
         self.completed.append(entry)
@@ -179,6 +224,9 @@ class ClusterState:
 
     def enter_task(self, framework: FrameworkEntry, agent: AgentEntry, task: TaskEntry) -> None:
         """Add a task to its framework and agent. Its resources are counted separately, by `hold`."""
+        if task.resources == framework.last_resources:
+            task.resources = framework.last_resources
+        framework.last_resources = task.resources
         framework.tasks[task.task_id] = task
         agent.tasks[task] = None
         self.changes.note(task)
@@ -353,6 +401,7 @@ class ClusterState:
 
     def enter_executor(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorEntry) -> None:
         agent.executors.setdefault(framework, {})[executor.info.executor_id] = executor
+        self._executor_agents.setdefault(framework, {})[agent.agent_id] = None
         self.changes.note(("executor", agent.agent_id, framework, executor.info.executor_id))
 
     def is_wanted(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorId) -> bool:
@@ -369,6 +418,7 @@ class ClusterState:
         entry = None if mine is None else mine.pop(executor, None)
         if mine is not None and not mine:
             del agent.executors[framework]
+            _discard(self._executor_agents, framework, agent.agent_id)
         if entry is not None:
             self.release(agent.agent_id, entry, framework)
             self.changes.note(("executor", agent.agent_id, framework, executor))

@@ -29,6 +29,7 @@ from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from mesos_actor.protocol.validation import rules as validation
+from mesos_actor.protocol.validation.checks import unsupported_error
 from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
 
 TASKS_PER_TURN = 250
@@ -70,6 +71,7 @@ class Launches:
         self.settings = tables.settings
         self.term = tables.term
         self.cluster = tables.cluster
+        self.journal = tables.journal
         self.allocator = tables.allocator
         self.outstanding = tables.outstanding
         self.backoff = tables.backoff
@@ -187,6 +189,7 @@ class Launches:
         for task in tasks:
             valid = started[-1] if started else None
             problem = group_problem or validation.task_error(task, framework.tasks, framework.unreachable, valid)
+            problem = problem or unsupported_error(task, agent.info)
             if problem is None and task.group != tasks[0].group:
                 problem = MIXED
             if problem is None and len(framework.tasks) >= self.settings.max_tasks_per_framework:
@@ -200,7 +203,8 @@ class Launches:
                     executors[task.executor.executor_id] = task.executor
                 continue
             first_problem = first_problem or problem
-            status = self._failed(ctx, framework, agent.agent_id, task, TaskState.ERROR, Reason.TASK_INVALID, problem)
+            reason = Reason.TASK_GROUP_INVALID if group_problem else Reason.TASK_INVALID
+            status = self._failed(ctx, framework, agent.agent_id, task, TaskState.ERROR, reason, problem)
             ctx.send(framework.address, Update(framework.framework_id, status))
         if started:
             run = RunTasks(self.term.number, framework.framework_id, framework.info, role, tuple(started))
@@ -249,6 +253,7 @@ class Launches:
         text: str,
     ) -> Status:
         """Build the status of a refused launch, and record the refusal for `why` queries."""
+        self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
         framework.refusals.append((ctx.now_us, agent_id, task.task_id, text))
         return Status(
             task_id=task.task_id,

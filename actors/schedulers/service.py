@@ -7,19 +7,23 @@ and `{"do": …}` with `restart`, `retry`, `rollback`, `remove` or `show`. Each 
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
 import msgspec
 
 from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES
 from mesos_actor.actors.schedulers.service_copies import is_over
-from mesos_actor.actors.schedulers.service_state import ServiceState
+from mesos_actor.actors.schedulers.service_drain import MovableService
+from mesos_actor.actors.schedulers.service_placement import ServicePlan
+from mesos_actor.actors.schedulers.sidecars import launches
+from mesos_actor.actors.schedulers.sites import Sites
 from mesos_actor.actors.schedulers.specs import ServiceSpec, service_spec
-from mesos_actor.actors.schedulers.task_shape import SPREAD, duration_ms
+from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.ids import FrameworkId, Role, is_sidecar
+from mesos_actor.protocol.messages.hosts import InverseOffer
 from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Demand, Offer, Status, Task
 from mesos_actor.protocol.task_state import must_be_killed
@@ -33,17 +37,20 @@ class Service(Framework):
     """Keeps a service running until it is removed. After a restart with the same state directory, it uses the latest
     desired state, not the initial spec."""
 
+    handles_drains = True
+
     def __init__(self, spec: ServiceSpec) -> None:
         self.spec = spec
         self.name = spec.name
         self.roles = (spec.role,)
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "service"}
-        self.state = ServiceState(spec)
+        self.state = MovableService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
         #: The deadline of the wake-up timer; 0 if it is not set.
         self.wake_us = 0
+        self.sites = Sites({})
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -56,8 +63,9 @@ class Service(Framework):
     # -- the framework ----------------------------------------------------------------------------------------------
 
     def on_start(self) -> None:
-        self.state = ServiceState(self.spec, self.kept)
+        self.state = MovableService(self.spec, self.kept)
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
+        self.sites = Sites(self.kept)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         launched = dict(self.state.launched())
@@ -67,22 +75,22 @@ class Service(Framework):
         self._go_on()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        now_us, spreads = self._now_us(), self.state.spec.placement == SPREAD
-        there = Counter(agent_id for _, agent_id in self.state.launched())
-        ordered = sorted(offers, key=lambda offer: there[offer.agent_id], reverse=not spreads)
-        for number, offer in enumerate(ordered):
-            # To spread, each offer gets an equal share of the missing copies, rounded up.
-            missing = sum(len(one.copies) for one in self.state.missing(now_us))
-            tasks = self.state.place(offer, now_us, -(-missing // (len(offers) - number)) if spreads else missing)
+        now_us = self._now_us()
+        plan = ServicePlan(self.state, self.sites, offers, now_us)
+        for offer, share, refusal in zip(offers, plan.shares, plan.refusals, strict=True):
+            tasks = self.state.place(offer, now_us, share)
             self._keep()
             if tasks:
-                self.accept(offer, tasks)
+                self.accept(offer, operations=launches(tasks))
                 self.on_launched(tasks, offer)
             else:
-                self.decline(offer, why=self.state.refusal(offer, now_us))
+                self.decline(offer, why=refusal)
+        self.sites.save(self.persist, self.state.launched)
         self._go_on()
 
     def on_update(self, status: Status) -> None:
+        if is_sidecar(status.task_id):
+            return
         known = self.state.note(status, self._now_us())
         self._keep()
         if known:
@@ -91,6 +99,10 @@ class Service(Framework):
             self.kill(status.task_id, status.agent_id)
         # Scanning thousands of copies is slow, so it is not done for each update.
         self._wake_by(self._now_us() + (TOGETHER_US if is_over(status) else self.state.healthy_us))
+
+    def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
+        self.state.draining = {offer.agent_id: offer.overdue for offer in offers if offer.draining}
+        self._wake_by(self._now_us())
 
     def on_timer(self, name: str) -> None:
         self.wake_us = 0
@@ -147,7 +159,9 @@ class Service(Framework):
             "version": self.state.version,
             "instances": self.state.spec.instances,
             "running": self.state.running,
+            "ready": self.state.ready,
             "update": self.state.progress(now_us),
+            "moving": list(self.state.moving),
             "removing": self.state.removing,
             "spec": msgspec.to_builtins(self.state.spec),
             "copies": [
@@ -161,6 +175,7 @@ class Service(Framework):
                     "failures": self.state.failures(copy, now_us),
                     "ports": list(copy.ports),
                     "given_up": copy.given_up,
+                    "unready": self.state.unready.get(copy.task_id, ""),
                 }
                 for copy in sorted(self.state.copies.values(), key=lambda c: c.index)
                 if copy.task_id or copy.index < self.state.spec.instances
@@ -181,8 +196,10 @@ class Service(Framework):
         if wanted != self.declared:
             if missing:
                 role = Role(self.spec.role)
-                spread = self.state.spec.placement == SPREAD
-                self.request_demand(Demand(role, one.version.resources, len(one.copies), spread) for one in missing)
+                extra = EXTRA_CANDIDATES if self.state.spec.instances > 1 else 0
+                self.request_demand(
+                    Demand(role, one.version.resources, len(one.copies) + extra, spread=True) for one in missing
+                )
                 self.revive()
             else:
                 self.suppress()

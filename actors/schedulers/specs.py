@@ -12,10 +12,12 @@ from typing import Any, ClassVar, TypeVar
 
 import msgspec
 
+from mesos_actor.actors.schedulers.check_table import CheckTable, HealthCheckTable
 from mesos_actor.actors.schedulers.container_table import ContainerTable
 from mesos_actor.actors.schedulers.dependencies import SAME_INDEX, Dependency, parse_dependency
 from mesos_actor.actors.schedulers.indexes import parse_indexes
 from mesos_actor.actors.schedulers.output_names import OF_EACH_GROUP, is_shared, pattern_error
+from mesos_actor.actors.schedulers.sidecars import GroupShape
 from mesos_actor.actors.schedulers.spec_checks import (
     MAX_INSTANCES,
     check_instances,
@@ -25,20 +27,23 @@ from mesos_actor.actors.schedulers.spec_checks import (
     check_text,
     nearest,
 )
-from mesos_actor.actors.schedulers.task_shape import Amount, Shape, duration_ms
+from mesos_actor.actors.schedulers.task_shape import Amount, duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_error
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from mesos_actor.protocol.validation.rules import command_error
 
 ITEM = "MESOS_ACTOR_ITEM"
 """The environment variable that holds an instance's item of `each`."""
+SHUTDOWN_DELAY_MS = 3_000
+"""The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
 MAX_GROUPS = 1_000
 """The most task groups a batch may have."""
 
 
-class TaskSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One group of a batch: `instances` copies, distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
 
     name: str
@@ -69,7 +74,7 @@ class TaskSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def check(self, where: str) -> None:
         # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.
-        Shape.check(self, where)
+        GroupShape.check(self, where)
         check_name(self.name, where)
         check_instances(self.instances, where)
         self.chosen(where)
@@ -172,6 +177,11 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
                         "group's name, into it"
                     )
 
+    @property
+    def saves_output(self) -> bool:
+        """Whether a group names an output file on the submitting host."""
+        return any(group.stdout or group.stderr for group in self.task)
+
     def others(self) -> tuple[Dependency, ...]:
         """The batches that must have ended first, by their frameworks' ids. Raises InvalidInput."""
         found = tuple(parse_dependency(text, (), "after") for text in self.after)
@@ -219,9 +229,9 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
     no spare resources, or if two copies cannot run side by side."""
     healthy_after: Amount = "2s"
-    """A copy is healthy once it has run for this long."""
+    """A copy is healthy once it has been ready (running, with passing checks) for this long."""
     start_within: Amount = "5m"
-    """The update stops if a replacement is not running this long after its launch; with `stop-first`, this long after
+    """The update stops if a replacement is not ready this long after its launch; with `stop-first`, this long after
     the kill request for the old copy."""
     max_failures: int = 3
     """The update stops when this many consecutive replacements have ended before they were healthy."""
@@ -238,7 +248,7 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             duration_ms(getattr(self, field), f"{where}.{field}")
 
 
-class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """N copies of one task, kept running."""
 
     of_the_service: ClassVar = (
@@ -246,6 +256,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             "instances",
             "backoff",
             "backoff_max",
+            "min_instances",
             "update",
             "failover_timeout",
             "max_agent_losses",
@@ -266,15 +277,41 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """How long the copies keep running without the scheduler. A change takes effect at the scheduler's next start."""
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
+    shutdown_delay: Amount | None = None
+    """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
+    min_instances: int | None = None
+    """The healthy copies that a drain must leave. By default all; with `stop-first`, all but `update.parallel`."""
+
+    @property
+    def minimum(self) -> int:
+        """The value of `min_instances` in effect; at most `instances`."""
+        if self.min_instances is not None:
+            return min(self.min_instances, self.instances)
+        return max(0, self.instances - (self.update.parallel if self.update.order == STOP_FIRST else 0))
+
+    def shutdown_delay_ms(self, where: str) -> int:
+        """The shutdown delay, or its default. Raises InvalidInput."""
+        if self.shutdown_delay is None:
+            return SHUTDOWN_DELAY_MS if self.ports or self.fixed_ports() else 0
+        delay_ms = duration_ms(self.shutdown_delay, f"{where}.shutdown_delay")
+        if delay_ms > MAX_SHUTDOWN_DELAY_MS:
+            raise InvalidInput(
+                f"{where}.shutdown_delay: {shown(self.shutdown_delay)} is longer than "
+                f"{MAX_SHUTDOWN_DELAY_MS // 1_000} s; use kill_grace for requests that take long"
+            )
+        return delay_ms
 
     def check(self, where: str = "service") -> None:
-        Shape.check(self, where)
+        GroupShape.check(self, where)
         check_name(self.name, where)
         check_instances(self.instances, where, least=0)
         check_role(self.role)
         for field in ("backoff", "backoff_max", "failover_timeout"):
             duration_ms(getattr(self, field), f"{where}.{field}")
+        self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
+        if not 0 <= (self.min_instances or 0) <= MAX_INSTANCES:
+            raise InvalidInput(f"{where}.min_instances: {self.min_instances} is not from 0 to {MAX_INSTANCES}")
 
     def check_names(self) -> None:
         """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service
@@ -284,7 +321,7 @@ class ServiceSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 def batch_spec(data: Any) -> BatchSpec:
     """Build and validate a batch spec from parsed TOML or JSON. Raises InvalidInput."""
-    spec = _convert(data, BatchSpec)
+    spec = convert(data, BatchSpec)
     counted = (
         msgspec.structs.replace(group, instances=len(group.each)) if group.each and group.instances == 1 else group
         for group in spec.task
@@ -296,16 +333,22 @@ def batch_spec(data: Any) -> BatchSpec:
 
 def service_spec(data: Any) -> ServiceSpec:
     """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
-    spec = _convert(data, ServiceSpec)
+    spec = convert(data, ServiceSpec)
     spec.check()
     return spec
 
 
-T = TypeVar("T")
-_TABLES = {"container": ContainerTable, "update": UpdateSpec}
+T = TypeVar("T", bound=msgspec.Struct)
+_TABLES = {
+    "container": ContainerTable,
+    "update": UpdateSpec,
+    "health_check": HealthCheckTable,
+    "readiness_check": CheckTable,
+}
 
 
-def _convert(data: Any, kind: type[T]) -> T:
+def convert(data: Any, kind: type[T]) -> T:
+    """Convert parsed TOML or JSON to `kind`. Raises InvalidInput, with a suggestion for an unknown field."""
     try:
         return msgspec.convert(data, kind)
     except msgspec.ValidationError as error:
@@ -313,12 +356,14 @@ def _convert(data: Any, kind: type[T]) -> T:
         unknown = re.search(r"unknown field `([^`]*)`", text)
         tables = [table for key, table in _TABLES.items() if f".{key}`" in text]
         kinds = tables or (BatchSpec, ServiceSpec, TaskSpec)
-        names = [name for one in kinds for name in one.__struct_fields__]
+        names = [name for one in (*kinds, kind) for name in one.__struct_fields__]
         hint = _of_the_other_kind(unknown[1], kind) or nearest(unknown[1], names) if unknown else ""
         raise InvalidInput(f"{text}{hint}") from None
 
 
 def _of_the_other_kind(word: str, kind: type[Any]) -> str:
+    if word == "schedule":
+        return "; it belongs at the top of a file for: mesos-actor cron apply"
     for other, command in ((BatchSpec, "submit"), (ServiceSpec, "service apply")):
         if kind in (BatchSpec, ServiceSpec) and other is not kind and word in other.__struct_fields__:
             return f"; a file with it is for: mesos-actor {command}"

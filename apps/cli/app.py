@@ -22,11 +22,16 @@ CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_I
 MODULES: dict[str, tuple[str, ...]] = {
     "serve": ("start", "init"),
     "work": ("run", "submit", "wait", "kill", "teardown", "logs"),
+    "files": ("files",),
     "exec_command": ("exec", "attach", "signal"),
     "show": ("status", "agents", "frameworks", "tasks", "offers", "roles", "why", "top"),
+    "events": ("events",),
+    "hosts": ("cordon", "drain", "uncordon", "maintenance"),
+    "discovery": ("endpoints", "dns"),
     "masters": ("masters",),
     "registry": ("registry",),
     "simulate": ("sim", "replay"),
+    "cron": ("cron",),
     "operate": (),  # the default: a command that is not listed is looked for here
     "chaos": ("chaos",),
 }

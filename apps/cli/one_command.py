@@ -28,6 +28,7 @@ CHANGEABLE = {
     "mem": "mem",
     "disk": "disk",
     "time_limit": "time_limit",
+    "kill_grace": "kill_grace",
     "retries": "retries",
     "max_running": "max_running",
     "max_failures": "max_failures",
@@ -146,7 +147,7 @@ def one_command(
         typer.Option(
             metavar="PATH",
             help="Put into its sandbox: a file or directory of this host by a relative path, a file of the agent by an "
-            "absolute one; may be repeated.",
+            "absolute one, or an http(s) URL with options such as #sha256=HEX&extract; may be repeated.",
         ),
     ] = None,
     stdout: Annotated[
@@ -171,7 +172,7 @@ def one_command(
     ] = 0,
     role: Annotated[str, typer.Option(help="The role to take offers in.")] = "*",
     constraint: Annotated[
-        list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1.")
+        list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
     ] = None,
     placement: Annotated[
         str,
@@ -195,6 +196,10 @@ def one_command(
     ] = "",
     shell: Annotated[bool, typer.Option("--shell", help="CMD is one line for /bin/sh.")] = False,
     time_limit: Annotated[str, typer.Option(metavar="TIME", help="End a task after so long: 30s, 10m.")] = "0",
+    kill_grace: Annotated[str, typer.Option(metavar="TIME", help="From SIGTERM to SIGKILL when it is killed.")] = "3s",
+    health_cmd: Annotated[
+        str, typer.Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
+    ] = "",
     image: Annotated[
         str, typer.Option(help="Its root file system: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.")
     ] = "",
@@ -282,6 +287,8 @@ def one_command(
         "constraints": constraint or [],
         "placement": placement,
         "time_limit": time_limit,
+        "kill_grace": kill_grace,
+        **({"health_check": {"shell": health_cmd}} if health_cmd else {}),
         **({"container": container} if container else {}),
         **({} if items is None else {"each": items}),
         **({"indexes": indexes.split(",")} if indexes else {}),
@@ -295,7 +302,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from mesos_actor.apps.cli.detached import read_file
+        from mesos_actor.apps.cli.spec_files import read_file
 
         raw = read_file(Path(FROM_INPUT))
         items = item_lines(raw) if command else command_lines(raw)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import time
+import sys
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any
 
 import typer
 
 from mesos_actor.apps.cli.away import away_text
+from mesos_actor.apps.cli.events import agents_named, event_text, holder_text
 from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, seconds
-from mesos_actor.apps.cli.output import Column, Row, age, fail, print_object, print_rows
+from mesos_actor.apps.cli.output import Column, Row, age, fail, print_object, print_rows, printable
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_MISSING = 5
@@ -55,10 +56,14 @@ def _condition(condition: dict[str, Any]) -> str:
     return f"{condition['kind']} for {age(condition['since_us'])}: {condition['text']}"
 
 
+def _agent_state(row: Row) -> str:
+    return ",".join(filter(None, (row["state"], row.get("mode"))))
+
+
 AGENTS = (
     Column("AGENT", "agent_id"),
     Column("HOST", "hostname"),
-    Column("STATE", "state"),
+    Column("STATE", _agent_state),
     Column("RESOURCES", amounts("resources")),
     Column("USED", amounts("used")),
     Column("TASKS", "tasks", right=True),
@@ -80,6 +85,7 @@ TASKS = (
     Column("TASK", "task_id"),
     Column("NAME", "name"),
     Column("STATE", "state"),
+    Column("HEALTHY", lambda row: {True: "yes", False: "no", None: ""}[row.get("healthy")]),
     Column("HOST", "hostname"),
     Column("FRAMEWORK", "framework_id"),
     Column("RESOURCES", amounts("resources")),
@@ -99,18 +105,12 @@ ROLES = (
     Column("SHARE", lambda row: f"{row['share_millionths'] / 10_000:.1f} %", right=True),
     Column("FRAMEWORKS", "frameworks", right=True),
 )
-COUNTED = (
-    ("limit MiB", "memory_limit_bytes", 2**20),
-    ("peak MiB", "memory_peak_bytes", 2**20),
-    ("throttled s", "throttled_ms", 1_000),
-)
-"""Columns of `top`: (heading, row field, divisor that converts to the heading's unit)."""
 REFUSALS = (
     Column("HOST", "hostname"),
     Column("AGENT", "agent_id"),
     Column("ROLE", "role"),
     Column("REASON", "reason"),
-    Column("TEXT", "text"),
+    Column("TEXT", lambda row: row["text"] + (f". To fix: {row['advice']}" if "advice" in row else "")),
 )
 
 
@@ -258,7 +258,7 @@ def roles(
 
 
 def why(
-    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK", help="A task's id or a framework's id.")],
+    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host name.")],
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -266,13 +266,17 @@ def why(
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
 ) -> None:
-    """Why it is not running: which agents were refused, and for what reason.
+    """Why it is not running: which agents were refused, who holds what is missing, and what would help.
 
     Example: mesos-actor why 6f2c1d0a9b8e7f54-0003
     """
     rows = ask(masters, key_dir, insecure, timeout, "why", _match(task_id=subject, framework_id=framework))
     if not rows:
         rows = ask(masters, key_dir, insecure, timeout, "why", _match(framework_id=subject))
+    if not rows:
+        hosts = agents_named(ask(masters, key_dir, insecure, timeout, "agents", {}), subject)
+        matches = (_match(agent_id=host["agent_id"]) for host in hosts)
+        rows = [row for match in matches for row in ask(masters, key_dir, insecure, timeout, "why", match)]
     if not rows:
         fail(f"there is no task and no framework {subject!r}; see: mesos-actor tasks, mesos-actor frameworks")
     if as_json:
@@ -282,6 +286,8 @@ def why(
         _explain(row)
     if rows[0]["kind"] == "framework" and rows[0]["state"] != "removed":
         print_rows([row for row in rows if row["kind"] == "agent"], REFUSALS, False, "no agent refuses it now")
+    if recent := [event for row in rows for event in row.get("events", ())]:
+        print("recent events:", *map(event_text, recent), sep="\n  ")
 
 
 def _explain(row: Row) -> None:
@@ -295,6 +301,12 @@ def _explain(row: Row) -> None:
             print(f"task {row['task_id']} of {row['framework_id']} is {row['state']} on {row['hostname'] or '-'}:")
             for step in row["history"]:
                 print("  " + " ".join(word for word in (age(step["time_us"]) + " ago", *_words(step)) if word))
+        case "host":
+            reason = f" ({row['cordon']['reason']})" if "reason" in (row["cordon"] or {}) else ""
+            where = f"agent {row['agent_id']} on {row['hostname']}"
+            print(printable(f"{where} is {_agent_state(row)}{reason} and has {row.get('tasks', 0)} tasks"))
+        case "holder":
+            print(holder_text(row))
         case "refused-launch":
             print(
                 f"launch of {row['task_id']} on {row['agent_id']} was refused {age(row['time_us'])} ago: {row['text']}"
@@ -307,10 +319,6 @@ def _words(step: dict[str, Any]) -> tuple[str, str, str]:
     return step["state"], step["reason"], step["message"]
 
 
-MAX_SILENT = 5
-"""Maximum unresponsive agents listed below the table of `top`."""
-
-
 def top(
     interval: Annotated[
         float, typer.Option(metavar="SECONDS", help="How often to look again.", parser=seconds(0.2))
@@ -321,65 +329,11 @@ def top(
     insecure: Insecure = False,
     timeout: Timeout = 5.0,
 ) -> None:
-    """A live view of the running tasks and what they use, busiest first. Ctrl-C ends it."""
-    from rich.console import Console
-    from rich.live import Live
+    """A live view of the running tasks and what they use, busiest first. q or Ctrl-C ends it."""
+    from mesos_actor.apps.cli.top_view import show_live, take_sample
+    from mesos_actor.runtime.client import blocking
 
-    console = Console()
-    if once or not console.is_terminal:
-        console.print(_picture(*_usage(masters, key_dir, insecure, timeout), []))
-        return
-    before: Sequence[Row] = []
-    with Live(console=console, auto_refresh=False, screen=True) as live:
-        while True:
-            rows, silent = _usage(masters, key_dir, insecure, timeout)
-            live.update(_picture(rows, silent, before), refresh=True)
-            before = rows
-            time.sleep(interval)
-
-
-def _usage(masters: str, key_dir: str, insecure: bool, timeout: float) -> tuple[Sequence[Row], Sequence[str]]:
-    from mesos_actor.runtime.client import usage
-
-    return usage(masters, key_dir, insecure, timeout)
-
-
-def _picture(rows: Sequence[Row], silent: Sequence[str], before: Sequence[Row]) -> Any:
-    """Build the table of running tasks, busiest first. CPU is relative to one core, between two samples."""
-    from rich.table import Table
-
-    table = Table(title=f"{len(rows)} running tasks at {time.strftime('%H:%M:%S')}", title_justify="left")
-    if silent:
-        shown = ", ".join(silent[:MAX_SILENT]) + (", …" if len(silent) > MAX_SILENT else "")
-        table.caption = f"without what runs on agents that do not answer: {shown}"
-        table.caption_justify = "left"
-    # Only agents with cgroups count these.
-    counted = [column for column in COUNTED if any(row.get(column[1]) for row in rows)]
-    for heading in (
-        "task",
-        "agent",
-        "cpu %",
-        "cpu time s",
-        "memory MiB",
-        "processes",
-        *(heading for heading, _, _ in counted),
-    ):
-        table.add_column(heading, justify="left" if heading in ("task", "agent") else "right")
-    earlier = {row["container_id"]: row for row in before}
-
-    def busy(row: Row) -> float:
-        past = earlier.get(row["container_id"])
-        elapsed_us = row["timestamp_us"] - past["timestamp_us"] if past else 0
-        return 100_000 * (row["cpu_time_ms"] - past["cpu_time_ms"]) / elapsed_us if past and elapsed_us > 0 else 0.0
-
-    for row in sorted(rows, key=lambda row: (-busy(row), row["container_id"]))[:40]:
-        table.add_row(
-            row["task_id"],
-            row["agent_id"],
-            f"{busy(row):.1f}" if earlier else "-",
-            f"{row['cpu_time_ms'] / 1000:.2f}",
-            f"{row['rss_bytes'] / 2**20:.1f}",
-            str(row["processes"]),
-            *(f"{row[name] / unit:.1f}" if row.get(name) else "-" for _, name, unit in counted),
-        )
-    return table
+    if once or not sys.stdout.isatty():
+        print("\n".join(blocking(masters, key_dir, insecure, timeout, take_sample).lines()))
+    else:
+        blocking(masters, key_dir, insecure, timeout, lambda client: show_live(client, interval))

@@ -28,7 +28,7 @@ from mesos_actor.protocol.errors import (
     StorageError,
 )
 from mesos_actor.protocol.ids import local, node_of
-from mesos_actor.protocol.messages.values import Location
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line
@@ -257,18 +257,26 @@ class Daemon:
         listeners = {"master": ("registry",), "agent": ("agent",), "both": ("registry", "agent")}[self.part.role]
         runtime.add_port("disk", DiskSpacePort(work_dir, self.reserve, low_bytes, tuple(map(local, listeners))))
 
+    def _transport(self) -> ZmqTransport:
+        assert self.transport is not None  # opened before any port starts
+        return self.transport
+
     def _add_master(self, runtime: Runtime) -> None:
         from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
         from mesos_actor.actors.master import Master
         from mesos_actor.apps.daemon.memory import return_long_blocks
+        from mesos_actor.apps.daemon.timed_allocator import TimedAllocator
+        from mesos_actor.apps.schedulers.port import SchedulersPort
 
         return_long_blocks()
         settings = self.config.master
 
         def master() -> Master:
-            return Master(settings, lambda: DrfAllocator(settings.max_outstanding_share_permille))
+            allocator = TimedAllocator if self.config.http else DrfAllocator
+            return Master(settings, lambda: allocator(settings.max_outstanding_share_permille))
 
         runtime.add_port("registry", self._registry())
+        runtime.add_port("schedulers", SchedulersPort(self.keys, self._transport, self.config.log_json))
         runtime.spawn("master", master)
 
     def _registry(self) -> RegistryPort:
@@ -292,11 +300,7 @@ class Daemon:
     def _add_agent(self, runtime: Runtime, work_dir: Path) -> None:
         from mesos_actor.apps.daemon.agent_assembly import AgentAssembly
 
-        def transport() -> ZmqTransport:
-            assert self.transport is not None  # opened before any port starts
-            return self.transport
-
-        self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, transport)
+        self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, self._transport)
         self.agent.add_to(runtime, work_dir, self.keys, self._listen(self.part.port)[0])
 
     # -- running ----------------------------------------------------------------------------------------------------

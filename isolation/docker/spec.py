@@ -104,6 +104,8 @@ def create_parameters(
     """Build the ContainerCreate body. `pids_limit`: the default process limit. `disk`: the device node of the sandbox's
     disk. Raises CommandError."""
     command, spec = launch.command, spec_of(launch.command)
+    if command.group_volumes or (launch.group_container and spec.network == "bridge"):
+        raise CommandError("container: Docker Engine shares no network or volume in a task group; use the type 'linux'")
     if problem := published_error(spec, launch.resources):
         raise CommandError(f"container: {problem}")
     env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}
@@ -118,8 +120,7 @@ def create_parameters(
     for name, value in env.items():
         if not name or "=" in name or "\0" in name or "\0" in value:
             raise CommandError(f"env: {name!r} cannot be set: names are not empty and have no '=', nothing has a NUL")
-    mounts = [_mount(sandbox, SANDBOX_INSIDE, False)]
-    mounts += [_mount(volume.host_path, volume.container_path, volume.read_only) for volume in spec.volumes]
+    mounts = [_mount(volume) for volume in (Volume(sandbox, SANDBOX_INSIDE), *spec.volumes)]
     host: dict[str, Any] = {
         "NetworkMode": _NETWORKS[spec.network],
         "Mounts": mounts,
@@ -164,8 +165,9 @@ def create_parameters(
     return body
 
 
-def _mount(source: str, target: str, read_only: bool) -> dict[str, Any]:
-    return {"Type": "bind", "Source": source, "Target": target, "ReadOnly": read_only}
+def _mount(volume: Volume) -> dict[str, Any]:
+    kind, source = ("volume", volume.name) if volume.name else ("bind", volume.host_path)
+    return {"Type": kind, "Source": source, "Target": volume.container_path, "ReadOnly": volume.read_only}
 
 
 def exited_of(container_id: ContainerId, state: EngineState, killed: bool) -> ContainerExited:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
 from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.check_values import CheckState
+from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.values import (
     ExecutorInfo,
     FrameworkInfo,
-    Location,
     Status,
     Task,
     TaskReport,
@@ -48,7 +49,8 @@ class AgentIdentityRecord(Record, frozen=True):
 
 
 class AgentFrameworkRecord(Record, frozen=True):
-    """An agent's key `framework/<framework>`: a framework that has tasks or executors here."""
+    """An agent's key `framework/<framework>`: a framework that has tasks or executors here. Under
+    `owner/<framework>`, with only the principal: a framework that has left sandboxes here."""
 
     framework_id: FrameworkId
     info: FrameworkInfo
@@ -65,6 +67,7 @@ class TaskRecord(Record, frozen=True):
     container_id: ContainerId
     """Where it runs: its own container, or its executor's."""
     launched_us: int = 0
+    group_container: ContainerId = ContainerId("")
 
 
 class ExecutorRecord(Record, frozen=True):
@@ -76,6 +79,10 @@ class ExecutorRecord(Record, frozen=True):
     container_id: ContainerId
     boot_id: str = ""
     """The host's boot id at the launch."""
+    must_stop: bool = False
+    """Its shutdown was requested."""
+    driver: str = ""
+    """The libprocess pid of its native driver, once that has registered."""
 
 
 class StreamRecord(Record, frozen=True):
@@ -97,3 +104,9 @@ class StreamRecord(Record, frozen=True):
     """As in TaskReport; empty where `ended` has it."""
     ended: TaskReport | None = None
     """The whole task, once it has ended."""
+    healthy: bool | None = None
+    checks: CheckState | None = None
+    kill_grace_ms: int | None = None
+    """The grace period of the kill that led to KILLING."""
+    sidecar_failure: str = ""
+    """Why the task, which is being killed, will end as FAILED."""

@@ -11,6 +11,9 @@ from typing import NamedTuple
 
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term
 from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.events import ClusterEvent
+from mesos_actor.protocol.messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
+from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 
 # -- records --------------------------------------------------------------------------------------------------------
@@ -42,6 +45,7 @@ class AgentRecord(Record, frozen=True):
     registration: str
     state: str = "admitted"
     since_us: int = 0
+    cordon: Cordon | None = None
 
 
 class FrameworkRecord(Record, frozen=True):
@@ -57,6 +61,8 @@ class FrameworkRecord(Record, frozen=True):
     """The operation that admitted it: a repeated Subscribe gets the same id."""
     outcome: str = ""
     """The outcome that the framework reported, set on removal."""
+    job: Job | None = None
+    """Set if the cluster runs the framework's scheduler."""
 
 
 class WeightRecord(Record, frozen=True):
@@ -66,7 +72,22 @@ class WeightRecord(Record, frozen=True):
     weight_milli: int
 
 
-AnyClusterRecord = ClusterRecord | MemberRecord | AgentRecord | FrameworkRecord | WeightRecord
+class MaintenanceRecord(Record, frozen=True):
+    """Key `maintenance`."""
+
+    maintenance: Maintenance
+
+
+class EventsRecord(Record, frozen=True):
+    """Key `events/<topic>`: the newest events of one topic of the journal, oldest first."""
+
+    topic: str
+    events: tuple[ClusterEvent, ...]
+
+
+AnyClusterRecord = (
+    ClusterRecord | MemberRecord | AgentRecord | FrameworkRecord | WeightRecord | MaintenanceRecord | EventsRecord
+)
 ClusterRecords = tuple[AnyClusterRecord, ...]
 
 
@@ -86,6 +107,8 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     AgentRecord: RecordKind("agent", "agent_id", by_age=True),
     FrameworkRecord: RecordKind("framework", "framework_id", by_age=True),
     WeightRecord: RecordKind("weight", "role"),
+    MaintenanceRecord: RecordKind("maintenance"),
+    EventsRecord: RecordKind("events", "topic"),
 }
 """All registry record classes, in the order in which they are sent and exported."""
 _CLASSES = {kind.prefix: record_class for record_class, kind in RECORD_KINDS.items()}
@@ -192,6 +215,29 @@ class RemoveFramework(Message, frozen=True):
     outcome: str = ""
 
 
+class CreateJob(Message, frozen=True):
+    """Admits a framework with the first chunk of its job, or makes `framework_id` a job. An existing job with the same
+    operation or unique name is returned unchanged, unless its submission is incomplete and has another digest."""
+
+    admit: AdmitFramework
+    job: Job
+    size_bytes: int
+    """The size of all chunks of the submission."""
+    framework_id: FrameworkId = FrameworkId("")
+
+
+class AppendToJob(Message, frozen=True):
+    """Appends a chunk to a job's log if the log ends at `index`, and drops the chunks before `first_index`."""
+
+    framework_id: FrameworkId
+    digest: str
+    index: int
+    chunk: bytes
+    first_index: int
+    max_bytes: int
+    """As in AdmitFramework."""
+
+
 class SetWeight(Message, frozen=True):
     """Sets a role's weight."""
 
@@ -205,6 +251,28 @@ class CollectRecords(Message, frozen=True):
     before_us: int
 
 
+class SetCordon(Message, frozen=True):
+    """Cordons or drains an agent (see CordonAgent); None ends both."""
+
+    agent_id: AgentId
+    cordon: Cordon | None
+
+
+class SetMaintenance(Message, frozen=True):
+    """Changes the maintenance schedule; see ChangeMaintenance."""
+
+    action: str
+    windows: tuple[MaintenanceWindow, ...] = ()
+    machines: tuple[MachineId, ...] = ()
+
+
+class AppendEvents(Message, frozen=True):
+    """Appends the events that are newer than the topic's last one."""
+
+    topic: str
+    events: tuple[ClusterEvent, ...]
+
+
 Command = (
     FoundCluster
     | ReplaceMember
@@ -215,10 +283,23 @@ Command = (
     | AdmitFramework
     | UpdateFramework
     | RemoveFramework
+    | CreateJob
+    | AppendToJob
     | SetWeight
     | CollectRecords
+    | SetCordon
+    | SetMaintenance
+    | AppendEvents
 )
-NEW_WORK = (AdmitAgent, AdmitFramework, SetWeight)
+FIRST_VERSION: dict[type[Message], int] = {
+    SetCordon: 3,
+    SetMaintenance: 3,
+    AppendEvents: 3,
+    CreateJob: 3,
+    AppendToJob: 3,
+}
+"""The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
+NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, AppendEvents)
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened
 (an agent returned, a framework ended or disconnected), and are written as long as the disk reserve lasts."""
 

@@ -22,6 +22,11 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.base import Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Tasks, Text, Variables
+from mesos_actor.protocol.messages.check_values import PURPOSES, Check, CheckStatus
+from mesos_actor.protocol.messages.container_values import ContainerSpec as ContainerSpec
+from mesos_actor.protocol.messages.container_values import PortMapping as PortMapping
+from mesos_actor.protocol.messages.container_values import Volume as Volume
+from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -36,10 +41,10 @@ MAX_REFUSE_MS = 365 * 24 * 3600 * 1000
 
 
 class Uri(Value, frozen=True):
-    """A file to put into the sandbox before the task starts. It is either on the agent or sent with the task."""
+    """A file to put into the sandbox before the task starts. It is on the agent, on a web server, or in `data`."""
 
     path: str
-    """An absolute path or `file://` URL on the agent; with `data` the file's name."""
+    """An absolute path or `file://` URL on the agent, or an `http(s)://` URL; with `data` the file's name."""
     output_file: str = ""
     """Its name in the sandbox, a relative path; empty: the last part of `path`."""
     executable: bool = False
@@ -49,49 +54,25 @@ class Uri(Value, frozen=True):
     """The file's content; None: the file is on the agent."""
     sha256: str = ""
     """The expected digest of the content, in hexadecimal; a mismatch fails the task. Empty: not checked."""
+    cache: bool = False
+    """Keep a download in the agent's cache. The server is not asked again while the entry lasts."""
+    auto_extract: bool = False
+    """Store the file and, if its name in the sandbox is that of an archive, also unpack it there. (Mesos: extract)"""
+
+    @property
+    def is_download(self) -> bool:
+        return self.data is None and self.path.startswith(("http://", "https://"))
 
 
-class Volume(Value, frozen=True):
-    """A directory or file of the agent's host, seen inside a container. (Mesos: Volume, SourceType HOST_PATH)"""
+class GroupVolume(Value, frozen=True):
+    """A directory, empty at first, that tasks of one group share. (Mesos: Volume, SourceType SANDBOX_PATH of PARENT)"""
 
-    host_path: str
-    """An absolute path. The agent decides which paths are allowed."""
-    container_path: str
-    """Absolute, in the container's own root."""
+    name: Id[str]
+    """Tasks that use the same name get the same directory."""
+    path: Id[str]
+    """Where the task sees it: a file name in its sandbox or, with an image, any path."""
     read_only: bool = False
-
-
-class PortMapping(Value, frozen=True):
-    """A host port that is forwarded to a container. (Mesos: NetworkInfo.PortMapping)"""
-
-    host_port: int
-    """Must be among the `ports` resources that the task or its executor took from the offer."""
-    container_port: int
-    """Where the container listens, on its own address."""
-    protocol: str = "tcp"
-    """`tcp` or `udp`."""
-
-
-class ContainerSpec(Value, frozen=True):
-    """A command's container: root file system, volumes and network. (Mesos: ContainerInfo)"""
-
-    image: str = ""
-    """The root file system, in the syntax of validation/image_reference.py; empty: the agent host's own."""
-    type: str = ""
-    """`linux` (namespaces and cgroups of our own), `docker` (Docker Engine), or empty: whichever the agent prefers."""
-    volumes: Many[Volume] = ()
-    network: str = "host"
-    """`host`: the host's network. `bridge`: its own address on the agent's bridge, with full outbound access and
-    inbound access through `ports`. `own`: a namespace with only loopback or, for type `docker`, the network that the
-    Engine provides. `none`: no network."""
-    pull: str = "missing"
-    """When to pull the image: `missing` (if not yet on the agent), `always`, `never`."""
-    read_only_root: bool = False
-    ports: Many[PortMapping] = ()
-    """For network `bridge`: the ports published on the host's addresses."""
-    entrypoint: Few[Text] | None = None
-    """Replaces the image's entrypoint and is followed by the command's arguments; the image's Cmd is then ignored.
-    Empty: run the command itself. None: use the image's entrypoint."""
+    """Needs an image."""
 
 
 UNLIMITED = -1
@@ -143,6 +124,12 @@ class Command(Value, frozen=True):
     terminal: bool = False
     """The standard streams are a pseudo-terminal, to which clients can attach. All output goes to the file `stdout`.
     Excludes `input`. (Mesos: ContainerInfo.tty_info)"""
+    group_volumes: Few[GroupVolume] = ()
+
+    @property
+    def image(self) -> str:
+        """The container's image; empty if there is none."""
+        return "" if self.container is None else self.container.image
 
 
 class HugePages(Value, frozen=True):
@@ -226,6 +213,27 @@ class Task(Value, frozen=True):
     group_executor: Id[ExecutorId] = ExecutorId("")
     """The id of Mesos' default executor, which several groups may share. It has no process. The framework gets
     ExecutorLost when it has acknowledged the end of the last task with this id on an agent."""
+    discovery: Discovery | None = None
+    shutdown_delay_ms: int = 0
+    """For a command task: the time between the KILLING update and the first signal, in which proxies stop using the
+    task. A kill that asks for a grace period of 0 does not wait."""
+    health_check: Check | None = None
+    """Sets `Status.healthy`, and kills the task after repeated failures. A custom executor runs its tasks' checks."""
+    readiness_check: Check | None = None
+    """Sets `Status.healthy`, and never kills. (Mesos: none)"""
+    check: Check | None = None
+    """A general check, which only sets `Status.check_status`."""
+    sidecar: bool = False
+    """The task only serves its group, and is killed after the group's last other task has ended. If a sidecar fails,
+    the other tasks end as FAILED. (Mesos: none)"""
+
+    @property
+    def has_checks(self) -> bool:
+        return self.health_check is not None or self.readiness_check is not None or self.check is not None
+
+    def checks(self) -> dict[str, Check]:
+        """Return the task's checks by their purpose."""
+        return {purpose: check for purpose in PURPOSES if (check := getattr(self, purpose)) is not None}
 
     @property
     def executor_id(self) -> ExecutorId:
@@ -237,6 +245,15 @@ class Filters(Value, frozen=True):
     """Controls when resources left unused by an accept or decline are offered again."""
 
     refuse_ms: int = DEFAULT_REFUSE_MS
+
+
+class Unavailability(Value, frozen=True):
+    """A period of planned maintenance, in Mesos' unit."""
+
+    start_ns: int
+    """Nanoseconds since 1970."""
+    duration_ns: int | None = None
+    """None: indefinite."""
 
 
 class Offer(Value, frozen=True):
@@ -255,6 +272,8 @@ class Offer(Value, frozen=True):
     """The agent's isolation mechanism. `process` enforces no limits."""
     http_port: int = 0
     """The agent's HTTP port; 0: none."""
+    unavailability: Unavailability | None = None
+    """The agent's planned maintenance."""
 
 
 class Launch(Value, frozen=True):
@@ -297,6 +316,8 @@ class Status(Value, frozen=True):
     """Set on reliable updates only: these are repeated until acknowledged."""
     data: bytes = b""
     healthy: bool | None = None
+    """With RUNNING: whether the health check and the readiness check pass; False until both have passed; None without
+    them. A RUNNING task is *ready* unless this is False. With KILLED: False if the health check killed the task."""
     exit_status: int | None = None
     """The exit code of a command (0..255), when it ended by itself."""
     signal: int | None = None
@@ -312,6 +333,15 @@ class Status(Value, frozen=True):
     know. (A field, not a Reason: older readers refuse a Reason that they do not know.)"""
     labels: Many[tuple[str, str]] = ()
     """Keys and values that an executor of Mesos' HTTP API attaches for its scheduler."""
+    check_status: CheckStatus | None = None
+    changed_check: Id[str] = ""
+    """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
+    group_executor: Id[ExecutorId] = ExecutorId("")
+    """As in Task; set by the agent."""
+
+    @property
+    def is_killed_as_unhealthy(self) -> bool:
+        return self.state is TaskState.KILLED and self.healthy is False
 
 
 class FrameworkInfo(Value, frozen=True):
@@ -330,23 +360,6 @@ class FrameworkInfo(Value, frozen=True):
     capabilities: Many[Id[str]] | None = None
     """The Mesos capability names declared by a framework that uses Apache Mesos' API; reported in queries. None: the
     framework uses the native protocol and supports everything."""
-
-
-class Location(Value, frozen=True):
-    """The location of a work directory: identifiers of the machine (hashed) and of the directory. Empty: unknown."""
-
-    hardware: str = ""
-    """The id of the mainboard or virtual machine."""
-    instance: str = ""
-    """The cloud instance id."""
-    network: tuple[str, ...] = ()
-    """The id of each network card."""
-    system: str = ""
-    """The id of the installed system, /etc/machine-id. A copied disk has the same one."""
-    path: str = ""
-    inode: int = 0
-    file_system: str = ""
-    """The id of the file system: new file systems give their first directories the same inodes."""
 
 
 MAX_CONDITIONS = 16
@@ -368,6 +381,11 @@ class Condition(Value, frozen=True):
     """True: the agent's resources are not offered while the condition lasts."""
 
 
+CHECKS_CAPABILITY = "checks"
+GROUPS_CAPABILITY = "task_groups"
+AGENT_CAPABILITIES = (CHECKS_CAPABILITY, GROUPS_CAPABILITY)
+
+
 class AgentInfo(Value, frozen=True):
     """Describes an agent. (Mesos: SlaveInfo)"""
 
@@ -383,6 +401,8 @@ class AgentInfo(Value, frozen=True):
     """A warning for operators about how the agent is running; shown by `status` and `agents`."""
     http_port: int = 0
     """The HTTP port on the host of `address`; 0: none."""
+    capabilities: Few[Id[str]] = ()
+    """The features of tasks that the agent supports, and that older agents would ignore."""
 
 
 class TaskReport(Value, frozen=True):
@@ -402,6 +422,10 @@ class TaskReport(Value, frozen=True):
     """The id of the newest update of its stream, empty when none is waiting."""
     history: tuple[tuple[int, str, str, str], ...] = ()
     """`(time_us, state, reason, message)` since launch, oldest first, on the agent's clock (actors/task_history.py)."""
+    healthy: bool | None = None
+    """The newest `Status.healthy` that was not None."""
+    discovery: Discovery | None = None
+    sidecar: bool = False
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):
@@ -409,10 +433,12 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
 
     name: str = ""
     labels: Variables = {}
+    discovery: Discovery | None = None
+    sidecar: bool = False
 
     @classmethod
     def of(cls, task: Task | TaskReport) -> TaskSummary:
-        return cls(task.name, task.labels)
+        return cls(task.name, task.labels, task.discovery, task.sidecar)
 
 
 class ExecutorReport(Value, frozen=True):

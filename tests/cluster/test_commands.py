@@ -111,7 +111,7 @@ def test_a_name_that_is_not_there_is_status_1_whatever_is_wanted_of_it(shared: C
 
 
 def test_teardown_ends_a_framework_and_its_tasks(shared: Cluster) -> None:
-    framework_id = shared.batch("torn", shell="echo $$; exec sleep 86404", group="torn")
+    framework_id = shared.batch("torn", shell="echo $$; exec sleep 86404", group="torn", local=True)
     shared.until_task("torn.0", "RUNNING")
     pid = int(until(lambda: shared.ok("logs", "torn.0"), "its process id"))
     assert shared.ok("teardown", framework_id) == f"{framework_id} is torn down\n"
@@ -171,6 +171,18 @@ def test_offers_show_who_holds_what(shared: Cluster) -> None:
 
     assert rows == [] or {"offer_id", "framework_id", "resources"} <= rows[0].keys()
     assert shared.cli("offers", "--framework", "no-such").out == ""
+
+
+def test_endpoints_and_files_of_a_task(shared: Cluster, tmp_path: Path) -> None:
+    framework_id = shared.batch("site", shell=f"mkdir out; seq 3 > out/n; {gate(tmp_path / 'go')}", group="page")
+    shared.until_task("page.0", "RUNNING")
+    listed = shared.json("endpoints", "page.site")
+    (tmp_path / "go").touch()
+    shared.ok("wait", framework_id)
+    shared.ok("files", "cp", "page.0", "out", str(tmp_path))
+
+    assert [row["task_id"] for row in listed] == ["page.0"]
+    assert (tmp_path / "out/n").read_text() == "1\n2\n3\n"
 
 
 def test_top_shows_the_tasks_that_run(shared: Cluster, tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ MODULES = sorted(ISOLATION.rglob("*.py"))
 
 RESOLVERS = {"open_inside", "make_inside", "Tree", "open_at"}
 CALLERS = {
+    "pipeline/group_volumes.py": {"open_inside"},
     "disk/projects.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
     "pipeline/fetch_target.py": {"Tree", "open_inside"},  # files and archives of URIs
@@ -29,7 +30,7 @@ CALLERS = {
         "open_inside",
     },  # volumes, mount points, working directories, what is masked
     "output/files.py": {"open_inside"},  # what a task wrote, and what was moved out of that
-    "sandbox_browser.py": {"open_inside"},  # directories that HTTP clients list
+    "sandbox_listing.py": {"open_inside"},  # directories that clients list
     "sandbox.py": {"open_inside"},  # what clients read of sandboxes
 }
 """Everybody who resolves a path from outside, and by what."""
@@ -60,6 +61,9 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "exec_sessions/target.open_network": "a number in /proc",
+    "pipeline/group_volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",
+    "exec_sessions/engine_supervisor._is_in_container": "a number in /proc",
     "exec_sessions/target.plan": "a cgroup that the kernel named; a sandbox that is entered with the task's rights",
     "exec_sessions/target._namespaces": "a number in /proc",
     "exec_sessions/supervisor._join": "a number in /proc",
@@ -74,7 +78,8 @@ JOINS = {
     "docker/spec.create_parameters": "a port and its protocol, no path",
     "docker/container_thread._image": "an image's reference, no path",
     "docker/container_thread._copy_from_start": "stdout or stderr, without following a link",
-    "pipeline/fetch.may_read": "a number in /proc",
+    "pipeline/fetch._real_path": "a number in /proc",
+    "pipeline/downloads._reopened": "a number in /proc",
     "images/registry.__init__": "a URL",
     "images/registry._manifest": "a URL",
     "images/registry._config": "a URL",

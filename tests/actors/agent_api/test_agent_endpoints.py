@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from mesos_actor.actors.agent_api import files
+from mesos_actor.actors.agent_api.native_executors import RECEIVED
 from mesos_actor.actors.gateway_parts.answers import WRITERS
 from mesos_actor.actors.http_agent import HttpAgent
 from mesos_actor.protocol.ids import Principal
@@ -49,7 +50,8 @@ def test_tasks_and_files_are_shown_after_a_restart_and_without_secrets() -> None
     scene.agent.start()
     scene.sim.run(0.5)
 
-    assert scene.get(f"/files/download?path={sandbox(scene, 'done')}/stdout").body == b"hello\n"
+    url = f"/files/download?path={sandbox(scene, 'done')}/stdout"
+    assert (scene.get(url, "alice").body, scene.get(url, "bob").status) == (b"hello\n", 403)
     assert [one["status"]["executor_pid"] > 0 for one in json.loads(scene.get("/containers").body)] == [True, True]
     assert b"secret" not in scene.call("GET_STATE").body + scene.get("/state").body
 
@@ -69,10 +71,10 @@ def test_stalled_downloads_of_one_principal_leave_room_for_others(monkeypatch: p
     scene = busy()
     query = f"path={sandbox(scene, 'done')}/stdout"
     for _ in range(files.MAX_READS):
-        scene.http.request(HttpRequest(0, "GET", "/files/download", query, principal=Principal("bob"))).reads = False
+        scene.http.request(HttpRequest(0, "GET", "/files/download", query, principal=Principal("alice"))).reads = False
     scene.sim.run(0.5)
 
-    assert [scene.get(f"/files/download?{query}", who).status for who in ("bob", "alice")] == [503, 200]
+    assert [scene.get(f"/files/download?{query}", who).status for who in ("alice", "cluster")] == [503, 200]
 
 
 def test_metrics_count_tasks_and_resources() -> None:
@@ -117,7 +119,7 @@ def test_strangers_and_foreign_pages_get_nothing_and_an_executor_only_its_own() 
     assert {path for path in paths(scene) if scene.get(path, "").status != 401} == public
     assert {scene.get(path, headers={"origin": "http://other"}).status for path in paths(scene)} == {403}
     allowed = {path for path in paths(scene) if scene.get(path, executor).status != 403 and "/files/" not in path}
-    assert allowed == {*public, "/state"}
+    assert allowed == {*public, "/state", *(f"/mesos.internal.{kind}Message" for kind in RECEIVED)}
     for path in ("/state", "/files/debug"):
         assert [scene.containers[name].encode() in scene.get(path, executor).body for name in "et"] == [True, False]
     for path in ("/files/browse", "/files/read", "/files/download"):

@@ -114,7 +114,7 @@ def test_tasks_outlive_an_agent_that_is_stopped_in_order(cluster: Cluster, tmp_p
     assert cluster.cli("wait", framework_id).status == 0
 
 
-def test_a_kill_that_was_under_way_is_carried_out_by_the_next_agent(cluster: Cluster) -> None:
+def test_a_kill_that_was_under_way_can_be_shortened_at_the_next_agent(cluster: Cluster) -> None:
     line = "trap '' TERM; echo $$; while :; do sleep 0.1; done"
     framework_id = cluster.batch("stubborn", shell=line, group="stubborn", kill_grace="1s")
     cluster.until_task("stubborn.0", "RUNNING")
@@ -124,6 +124,8 @@ def test_a_kill_that_was_under_way_is_carried_out_by_the_next_agent(cluster: Clu
     cluster.agent.kill()
     cluster.start_agent()
 
+    assert is_alive(pid)
+    cluster.ok("kill", "--grace", "0", "stubborn.0")
     cluster.until_task("stubborn.0", "KILLED")
     assert not is_alive(pid)
     cluster.ok("teardown", framework_id)

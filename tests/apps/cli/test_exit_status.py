@@ -18,6 +18,11 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "signal": ("task", "HUP"),
     "cron apply": ("@cron",),
     **{f"cron {verb}": ("name",) for verb in ("history", "trigger", "suspend", "resume", "remove")},
+    **dict.fromkeys(("cordon", "drain", "uncordon"), ("host",)),
+    **{f"maintenance {verb}": ("host",) for verb in ("schedule", "cancel", "down", "up")},
+    **{f"files {verb}": ("task", "path") for verb in ("ls", "cat", "tail")},
+    "files cp": ("task", "path", "target"),
+    "endpoints": ("name",),
     "exec": ("task", "true"),
     "gone": ("agent",),
     "kill": ("task",),
@@ -45,10 +50,10 @@ FILES = {
 
 
 def commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
-    """Those that ask masters, as one types them."""
+    """The commands that ask masters, except `dns`: a server stays up while the cluster is away."""
     for name, inner in getattr(command, "commands", {}).items():
         yield from commands(inner, (*path, name))
-    if path and any(parameter.name == "timeout" for parameter in command.params):
+    if path not in ((), ("dns",)) and any(parameter.name == "timeout" for parameter in command.params):
         yield " ".join(path)
 
 

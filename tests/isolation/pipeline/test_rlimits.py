@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation
 from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation, Sandbox
 from mesos_actor.isolation.pipeline.rlimits import limits_of, may_raise
@@ -64,7 +65,7 @@ def test_privilege_is_a_capability(tmp_path: Path, content: str, found: bool) ->
 
 def fields(added: Contribution, *rlimits: RLimit) -> dict[str, Any]:
     launch = LaunchContainer(A, FrameworkId("f"), Command(("true",), rlimits=rlimits), Resources())
-    return Preparation(Path("/w"), Isolation(), None).fields(launch, Sandbox("/s", None), added)
+    return Preparation(Path("/w"), Isolation(), None, DEFAULT_SOURCES).fields(launch, Sandbox("/s", None), added)
 
 
 def test_launcher_is_told_where_they_belong() -> None:

@@ -100,14 +100,18 @@ class SandboxClient:
         number of bytes in a gap that rotation has left. `on_truncated` is called before a file that has shrunk is read
         again from its start."""
         waits_s, ended = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S), not follow
+        end_bytes = 0
         while True:
             piece = await self.read(path, offset_bytes)
+            end_bytes = end_bytes or piece.size_bytes
             if piece.data:
                 if 0 <= offset_bytes < piece.offset_bytes:
                     on_dropped(piece.offset_bytes - offset_bytes)
                 offset_bytes = piece.offset_bytes + len(piece.data)
                 waits_s.reset()
                 yield piece.data
+                if not follow and offset_bytes >= end_bytes:
+                    return  # a file that keeps growing has no other end
             elif piece.offset_bytes > piece.size_bytes:
                 on_truncated()
                 offset_bytes = 0

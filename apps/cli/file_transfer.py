@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from mesos_actor.apps.cli.output import dropped_text, note, truncated_text
-from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.runtime.client import Client, blocking, find_task, new_id
 from mesos_actor.runtime.sandbox_client import SandboxClient
 
@@ -50,20 +50,29 @@ async def print_file(sandbox: SandboxClient, path: str, offset_bytes: int = 0, f
 
 async def copy_out(sandbox: SandboxClient, source: str, destination: str) -> None:
     """Copy a file or a directory tree, as `cp -r` does. Links and special files within a tree are skipped with a
-    notice. Raises MesosActorError."""
-    target = Path(destination)
+    notice. Raises MesosActorError; for an unreadable part of a tree, only after the rest is copied."""
+    target, unread = Path(destination), 0
     try:
         if target.is_dir() or destination.endswith("/"):
             target /= Path(source).name
-        pending = [(source, target)]
+        pending = await _copy_entry(sandbox, source, target, 0)
         while pending:
-            pending += await _copy_level(sandbox, *pending.pop())
+            try:
+                pending += await _copy_entry(sandbox, *pending.pop())
+            except NotFound as error:  # removed since the listing, or its name is not UTF-8
+                note(f"mesos-actor: {str(error)!r}")
+                unread += 1
     except OSError as error:
         raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}") from None
+    if unread:
+        raise MesosActorError(f"{unread} of the entries in {source!r} could not be read; the others are copied")
 
 
-async def _copy_level(sandbox: SandboxClient, source: str, target: Path) -> list[tuple[str, Path]]:
-    """Copy a file, or the files of one directory. Returns the subdirectories, each with its target."""
+async def _copy_entry(sandbox: SandboxClient, source: str, target: Path, mode: int) -> list[tuple[str, Path, int]]:
+    """Copy a file, or create a directory and return these arguments for its entries. `mode` is 0 if unknown."""
+    if stat.S_ISREG(mode):
+        await _copy_file(sandbox, source, target, mode)
+        return []
     entries, is_directory = await sandbox.entries(source)
     if not is_directory:
         await _copy_file(sandbox, source, target, entries[0].mode)
@@ -76,10 +85,8 @@ async def _copy_level(sandbox: SandboxClient, source: str, target: Path) -> list
         path, local = str(Path(source, entry.name)), target / entry.name
         if local.is_symlink():  # the task chooses the names, and must not write through a link of ours
             raise MesosActorError(f"{str(local)!r} is a link; remove it, or copy to another directory")
-        if stat.S_ISDIR(entry.mode):
-            below.append((path, local))
-        elif stat.S_ISREG(entry.mode):
-            await _copy_file(sandbox, path, local, entry.mode)
+        if stat.S_ISDIR(entry.mode) or stat.S_ISREG(entry.mode):
+            below.append((path, local, entry.mode))
         else:
             note(f"mesos-actor: {path!r} is a link or a special file, and is not copied")
     return below

@@ -11,7 +11,7 @@ import pytest
 
 from mesos_actor.apps.cli.file_transfer import copy_out
 from mesos_actor.isolation import sandbox_listing
-from mesos_actor.isolation.sandbox import read_piece
+from mesos_actor.isolation.sandbox import ReadError, read_piece
 from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.protocol.messages.listings import FileList, ListFiles
@@ -33,9 +33,11 @@ def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
     async def ask(_to: str, request: ReadFile | ListFiles, *_: object) -> FileData | FileList:
         if isinstance(request, ListFiles):
             return sandbox_listing.list_files(str(top), request)
-        return FileData(
-            request.operation_id, *read_piece(str(top), request.path, request.offset_bytes, request.length_bytes)
-        )
+        try:
+            piece = read_piece(str(top), request.path, request.offset_bytes, request.length_bytes)
+        except ReadError as error:
+            return FileData(request.operation_id, b"", 0, 0, error=str(error))
+        return FileData(request.operation_id, *piece)
 
     client: Any = SimpleNamespace(ask=ask, timeout_s=1)
     return SandboxClient(client, dict.fromkeys(("task_id", "framework_id", "container_id", "agent_address"), "x"))
@@ -67,3 +69,19 @@ def test_the_last_lines(sandbox: SandboxClient, tmp_path: Path, text: str) -> No
     for count in range(5):
         wanted = text.splitlines(keepends=True)[-count:] if count else []
         assert text[asyncio.run(sandbox.start_of_last("log", count)) :] == "".join(wanted)
+
+
+def test_an_unreadable_name_does_not_end_a_copy(sandbox: SandboxClient, tmp_path: Path) -> None:
+    (tmp_path / "sandbox/out/a\udcff").touch()
+    with pytest.raises(MesosActorError, match="1 of the entries"):
+        asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+    assert sorted(path.name for path in (tmp_path / "out").rglob("*")) == ["a", "b", "c", "deep"]
+
+
+def test_reading_a_growing_file_ends(sandbox: SandboxClient, tmp_path: Path) -> None:
+    async def read() -> None:
+        async for piece in sandbox.pieces("out/b", 0, False, print, print):
+            assert piece == b"b"
+            (tmp_path / "sandbox/out/b").write_text("b and more")
+
+    asyncio.run(read())

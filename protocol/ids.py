@@ -155,3 +155,8 @@ _SIDECAR_ID = re.compile(rf"\.\d+:{SIDECAR_NAME}\Z").search
 def is_sidecar(task_id: TaskId) -> bool:
     """Return whether a built-in scheduler's task is a sidecar."""
     return ":" in task_id and _SIDECAR_ID(task_id) is not None
+
+
+def dns_name(name: str) -> str:
+    """Return the form in which service discovery compares the names of frameworks and tasks."""
+    return re.sub(r"[^a-z0-9_.-]+", "-", name.lower())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from mesos_actor.protocol.ids import dns_name
 from mesos_actor.protocol.messages.jobs import MAX_CHUNKS, Job
 from mesos_actor.protocol.messages.registry import AppendToJob, CreateJob, FrameworkRecord
 from mesos_actor.raft.registry_records import RegistryState
@@ -23,6 +24,19 @@ def existing_record(state: RegistryState, command: CreateJob) -> FrameworkRecord
     named = (one for one in state.frameworks.values() if not one.removed and one.info.name == info.name)
     jobs = (one for one in named if one.job is not None and one.job.kind == kind)
     return min(jobs, key=lambda one: one.framework_id, default=None)
+
+
+def name_conflict(state: RegistryState, command: CreateJob) -> str | None:
+    """Why a new service would share its name in service discovery with another framework's service, or None."""
+    if command.job.kind != "service":
+        return None
+    own = existing_record(state, command)
+    name = (own or command.admit).info.name
+    services = (one for one in state.frameworks.values() if not one.removed and one.job and one.job.kind == "service")
+    for one in services:
+        if one is not own and dns_name(one.info.name) == dns_name(name):
+            return f"name: {name!r} and the service {one.info.name!r} are one name in DNS; choose another"
+    return None
 
 
 def admission_error(state: RegistryState, command: CreateJob) -> str | None:

@@ -236,6 +236,8 @@ def _update_framework(state: RegistryState, _cluster: ClusterRecord, command: Up
     info = command.info
     if state.version > 1:  # an update never changes a framework's owner
         info = msgspec.structs.replace(info, principal=record.info.principal, user=record.info.user)
+    if record.job is not None:  # only the submitted name is known to be unique
+        info = msgspec.structs.replace(info, name=record.info.name)
     changed = msgspec.structs.replace(record, info=info, deadline_us=command.deadline_us)
     if state.version > 1 and info != record.info:  # otherwise only the deadline changes, which is never refused
         if problem := info_error(command):
@@ -319,6 +321,8 @@ def _create_job(state: RegistryState, cluster: ClusterRecord, command: CreateJob
             return NotApplied("unauthorized", f"name: {info.name!r} belongs to another principal; choose another")
         if record.removed or (record.job and (record.job.is_complete or record.job.digest == command.job.digest)):
             return Applied((record,))
+    if problem := job_rules.name_conflict(state, command):
+        return NotApplied("invalid", problem)
     if problem := job_rules.admission_error(state, command):
         return NotApplied("full", problem)
     if record is None:

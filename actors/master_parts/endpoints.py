@@ -7,7 +7,6 @@ has no rows. If the leader changes between two pages, the list starts again with
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
@@ -15,13 +14,12 @@ from typing import Any
 
 from mesos_actor.actors.master_parts.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.entries import FrameworkEntry, TaskEntry
-from mesos_actor.protocol.ids import FrameworkId, host_of, id_number, is_sidecar
+from mesos_actor.protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
 from mesos_actor.protocol.messages.discovery import NamedPort
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""
-_NOT_IN_DNS = re.compile(r"[^a-z0-9_.-]+")
 
 Row = dict[str, Any]
 
@@ -43,7 +41,7 @@ def candidates(
     tasks = [(task, name) for framework, name in sources for task in framework.tasks.values() if task.number > last]
     for task, name in sorted(tasks, key=lambda pair: pair[0].number):
         listed = is_ready(cluster, task) and (
-            _dns_name(_name_of(task)) == name if name else not is_sidecar(task.task_id)
+            dns_name(_name_of(task)) == name if name else not is_sidecar(task.task_id)
         )
         yield f"{term}.{task.number}", partial(_endpoint_row, cluster, task) if listed else None, 1
 
@@ -58,24 +56,25 @@ def is_ready(cluster: ClusterState, task: TaskEntry) -> bool:
 def _sources(cluster: ClusterState, service: str) -> list[tuple[FrameworkEntry, str]]:
     """The frameworks that `service` names, each with the name of the wanted tasks (empty: all but sidecars).
 
-    A name belongs to the principal of the oldest such framework, so that no other client can attract the traffic.
+    A name belongs to the principal of the service that the registry has under it, and otherwise to that of the oldest
+    such framework. Age alone is not enough: any framework can choose its name and labels.
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")]
-    wanted, found = _dns_name(service), []
+    wanted, found = dns_name(service), []
     for framework in cluster.frameworks.values():
-        name = _dns_name(framework.info.name)
+        name = dns_name(framework.info.name)
         if framework.info.labels.get("mesos-actor/kind") == "service":
             found += [(framework, "")] if name == wanted else []
         elif wanted.endswith(f".{name}"):
             found.append((framework, wanted.removesuffix(f".{name}")))
-    found.sort(key=lambda source: id_number(source[0].framework_id))
+    found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
     return [source for source in owned if source[0].info.name == service] or owned
 
 
-def _dns_name(name: str) -> str:
-    return _NOT_IN_DNS.sub("-", name.lower())
+def _is_registered(framework: FrameworkEntry, task_name: str) -> bool:
+    return not task_name and framework.job is not None and framework.job.kind == "service"
 
 
 def _name_of(task: TaskEntry) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.endpoint_list import EndpointList
@@ -17,6 +18,7 @@ from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
+from tests.actors.job_cluster import ask, submission, submit
 
 WEB = {"name": "web", "command": ["sleep", "1000000"], "instances": 2, "ports": 2}
 BOTH = ["web.0.1", "web.1.1"]
@@ -124,3 +126,15 @@ def test_tasks_of_other_frameworks_are_named_as_in_mesos_dns() -> None:
 def test_the_delay_is_bounded() -> None:
     with pytest.raises(InvalidInput, match=r"shutdown_delay: '1h' is longer than 600 s"):
         service_spec(WEB | {"shutdown_delay": "1h"})
+
+
+def test_an_older_framework_does_not_take_the_name_of_a_service() -> None:
+    sim = serving()
+    submit(sim, "batch", batch_spec({"name": "prod", "task": [WEB | {"instances": 1}]}), "eve")
+    disguised = submission(sim, "service", service_spec(WEB))
+    ask(sim, replace(disguised, info=replace(disguised.info, name="other")), "eve")
+    jobs = {name: submit(sim, "service", service_spec(WEB | {"name": name})) for name in ("web", "web.prod")}
+    sim.until(lambda: all(len(listed(sim, job)) == 2 for job in jobs.values()))
+    for name, job in jobs.items():
+        assert rows(sim, name) == rows(sim, job)
+    assert "one name in DNS" in ask(sim, submission(sim, "service", service_spec(WEB | {"name": "WEB"})), "eve").text

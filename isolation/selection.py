@@ -25,6 +25,13 @@ class Choice(msgspec.Struct, frozen=True):
     name: Isolation
     warning: str = ""
 
+    def require_confinement(self) -> None:
+        """Raise ConfigError unless this isolation can confine tasks."""
+        if self.name == "process":
+            raise ConfigError(
+                "confine_all: the isolation 'process' confines no task; use --isolation cgroups, or omit --confine-all"
+            )
+
 
 def choose(asked: Isolation | None, *, trial: bool, missing: Sequence[Missing]) -> Choice:
     """Select the isolation mode. `asked`: the configured mode, if any. `trial`: a single-host cluster. `missing`: the

@@ -36,7 +36,8 @@ class Checks:
 
     def start(self, ctx: Context, run: TaskRun) -> None:
         """Start the checks of a running task, or resume them after a restart."""
-        launch = self._sessions.launch_of(run)
+        principal = self._workload.frameworks[run.framework_id].info.principal
+        launch = replace(self._sessions.launch_of(run), principal=principal)
         for purpose, check in run.task.checks().items():
             delay_ms = max(0, check.delay_ms - _running_ms(ctx, run))
             ctx.send(CHECKS, StartCheck(launch, run.pid, purpose, replace(check, delay_ms=delay_ms)))

@@ -132,7 +132,7 @@ class Executors:
             launch = executor_container(executor.framework_id, info, command, name, agent_id, mailbox)
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
-            ctx.send(CONTAINERIZER, launch)
+            ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal))
             executor.size_told = executor.total.now()
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:

@@ -149,8 +149,8 @@ class Tasks:
         command = as_user(task.command, framework.info)
         agent_id = self._registration.identity.agent_id
         launch = command_container(framework_id, task, command, name, agent_id)
-        if task.group:
-            launch = replace(launch, group_container=run.group_container)
+        if task.group or command.uris:
+            launch = replace(launch, group_container=run.group_container, principal=framework.info.principal)
         if self._http_endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
         ctx.send(CONTAINERIZER, launch)

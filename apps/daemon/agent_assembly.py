@@ -91,6 +91,8 @@ class AgentAssembly:
         asked = self._config.isolation
         missing = () if asked == "process" else find(self._config.cgroup_root).missing
         choice = choose(asked, trial=self._has_master, missing=missing)
+        if self._config.confine_all:
+            choice.require_confinement()
         if choice.warning:
             self._log.event("warning", "isolation", {"text": choice.warning})
         return choice

@@ -13,12 +13,12 @@ from mesos_actor.isolation.checks.port import Probe
 from mesos_actor.isolation.exec_sessions.session import SessionProcess
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.protocol.errors import MesosActorError, Unavailable
-from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
 
 MAX_COMMANDS = 128
-MAX_COMMANDS_PER_FRAMEWORK = 16
+MAX_COMMANDS_PER_TENANT = 16
 """Limits on command probes that run at once on an agent. Further probes wait."""
 MAX_OUTPUT_BYTES = 200
 """The end of the command's output that is part of the result."""
@@ -26,9 +26,9 @@ _NO_ID = OperationId("")
 
 
 class CommandProber:
-    """`running` has the framework of each running command probe, and is shared by all probers of the agent."""
+    """`running` has the tenant of each running command probe, and is shared by all probers of the agent."""
 
-    def __init__(self, order: StartCheck, targets: Targets, running: list[FrameworkId]) -> None:
+    def __init__(self, order: StartCheck, targets: Targets, running: list[str]) -> None:
         own, check = order.launch.command, order.check
         command = replace(own, argv=check.argv, shell=False, env=own.env | dict(check.env), input=False)
         self._spawn = SpawnExec(_NO_ID, "", replace(order.launch, command=command), order.pid)
@@ -36,18 +36,18 @@ class CommandProber:
         self._running = running
 
     def probe(self) -> Probe:
-        running, framework_id = self._running, self._spawn.launch.framework_id
-        while len(running) >= MAX_COMMANDS or running.count(framework_id) >= MAX_COMMANDS_PER_FRAMEWORK:
+        running, tenant = self._running, self._spawn.launch.tenant
+        while len(running) >= MAX_COMMANDS or running.count(tenant) >= MAX_COMMANDS_PER_TENANT:
             yield False
         results: deque[ExecResult] = deque()
-        running.append(framework_id)
+        running.append(tenant)
         try:
             with closing(SessionProcess(self._spawn, self._targets, results.append)) as session:
                 return (yield from _follow(session, results))
         except (MesosActorError, OSError) as error:
             raise Unavailable(f"cannot start the command: {error}") from None
         finally:
-            running.remove(framework_id)
+            running.remove(tenant)
 
     def close(self) -> None:
         """Do nothing: each probe ends its own session."""

@@ -5,14 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from mesos_actor.isolation.checks.port import ChecksPort, Prober
-from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.check_values import COMMAND
 from mesos_actor.protocol.messages.checks import StartCheck
 
 
 def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
     """Return the port `checks` of the agent in `work_dir`. `has_cgroups`: every container has a cgroup."""
-    running: list[FrameworkId] = []
+    running: list[str] = []
 
     def make_prober(order: StartCheck) -> Prober:
         # Imported here, so that an agent without checks does not load TLS.

@@ -73,6 +73,8 @@ def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float) -> None:
             text = f"the server's certificate is not trusted ({cause.verify_message}); see SSL_CERT_FILE of the agent"
             raise Failed(text) from None
         raise _Temporary(f"the download failed: {getattr(cause, 'strerror', '') or type(cause).__name__}") from None
+    except (ValueError, OverflowError):
+        raise Failed("the URL, or the one to which the server redirects, is malformed") from None
 
 
 def main() -> None:

@@ -30,7 +30,7 @@ _POLL_S = 0.1
 _PROGRAM = "from mesos_actor.isolation.pipeline.download_process import main; main()"
 
 Opened = BufferedReader | BufferedRandom
-Key = tuple[str, str]
+Key = tuple[str, str, str]
 
 
 def verify(source: Opened, sha256: str) -> None:
@@ -46,16 +46,18 @@ class Downloads:
     def __init__(self, settings: ContainerSettings | None = None) -> None:
         self._settings = settings or ContainerSettings(fetcher_cache_bytes=0)
         self._changed = threading.Condition()
-        #: (URL, checksum) -> (descriptor, size in bytes), least recently used first
+        #: (principal, URL, checksum) -> (descriptor, size in bytes), least recently used first
         self._entries: dict[Key, tuple[int, int]] = {}
         self._claimed: set[Key] = set()
 
-    def open(self, uri: Uri, directory: Path, max_bytes: int, cancelled: threading.Event) -> Opened:
+    def open(
+        self, uri: Uri, directory: Path, max_bytes: int, cancelled: threading.Event, principal: str = ""
+    ) -> Opened:
         """Return the verified content of `uri`, from the cache or downloaded to the file system of `directory`. Blocks.
         Concurrent requests for a cacheable file share one download. Raises FetchError, OSError."""
         if not uri.cache:
             return self._download(uri, directory, max_bytes, cancelled)
-        key = (uri.path, uri.sha256)
+        key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
         with self._claim(key, cancelled):
             with self._changed:
                 if key in self._entries:

@@ -59,12 +59,14 @@ class Sources(NamedTuple):
     downloads: Downloads = Downloads()
     shared_roots: tuple[str, ...] | None = None
     """Set if all tasks are confined. Outside these directories only world-readable files are fetched then: other
-    sandboxes and the agent's keys are hidden from a task, and must not be copied in for it."""
+    sandboxes and the agent's keys are hidden from a task with an image, and must not be copied in for it."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
         if reader is not None and not reader.may_read(descriptor):
             raise FetchError("the task's user may not read it")
+        if self.shared_roots is not None and _is_of_a_process(descriptor):
+            raise FetchError("with --confine-all, nothing is fetched through /proc")
         if self.shared_roots is not None and not Reader(-1, ()).may_read(descriptor):
             real = _real_path(descriptor)
             if not any(real.is_relative_to(os.path.realpath(root)) for root in self.shared_roots):
@@ -76,6 +78,16 @@ DEFAULT_SOURCES = Sources()
 
 def _real_path(descriptor: int) -> Path:
     return Path(f"/proc/self/fd/{descriptor}").readlink()
+
+
+def _is_of_a_process(descriptor: int) -> bool:
+    """Whether the file is in /proc, or has no name on the host, like a memory file or a file of another container.
+    Permission bits do not tell who may read such a file."""
+    real = _real_path(descriptor)
+    try:
+        return real.is_relative_to("/proc") or not os.path.samestat(real.lstat(), os.fstat(descriptor))
+    except OSError:
+        return True
 
 
 def source_of(uri: Uri) -> Path:
@@ -100,10 +112,11 @@ def fetch(
     owner: tuple[int, int, Reader] | None = None,
     disk_bytes: int = 0,
     sources: Sources = DEFAULT_SOURCES,
+    principal: str = "",
 ) -> None:
     """Fetch `uris` into the sandbox, in order. `owner` is the (uid, gid, reader) of a task that runs as another user,
     who then owns the sandbox and its contents. `disk_bytes`, the task's disk request, limits the bytes written unless
-    it is 0.
+    it is 0. Only tasks of one `principal` share cached files.
 
     Raises FetchError for the first URI that fails.
     """
@@ -121,7 +134,7 @@ def fetch(
             try:
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
-                    source = sources.downloads.open(uri, Path(sandbox).parent, target.left_bytes, cancelled)
+                    source = sources.downloads.open(uri, Path(sandbox).parent, target.left_bytes, cancelled, principal)
                 else:
                     name, source = _open_local(uri)
                 with source:

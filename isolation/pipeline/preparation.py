@@ -29,8 +29,8 @@ _FULL = (28, 122)  # ENOSPC, EDQUOT
 
 
 def queue_of(launch: LaunchContainer) -> str:
-    """The thread queue for a slow launch. Each framework downloads in its own, so a slow server delays no other."""
-    return launch.framework_id if any(uri.is_download for uri in launch.command.uris) else ""
+    """The thread queue for a slow launch. Each tenant downloads in its own, so a slow server delays no other."""
+    return launch.tenant if any(uri.is_download for uri in launch.command.uris) else ""
 
 
 class NotPrepared(Exception):
@@ -109,9 +109,8 @@ class Preparation:
             if launch.command.uris:
                 owner = sandbox.owner
                 rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
-                fetch(
-                    launch.command.uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), self._sources
-                )
+                disk_bytes = launch.resources.disk_bytes()
+                fetch(launch.command.uris, sandbox.path, cancelled, rights, disk_bytes, self._sources, launch.principal)
             if cancelled.is_set():
                 raise NotPrepared("fetch", "cancelled")
             return self.contribution(launch, sandbox)

@@ -10,6 +10,7 @@ from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Data, Id, Text
 from mesos_actor.protocol.messages.values import NO_LIMITS, Command, OutputLimit, Statistics, TaskLimits
+from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.resources.bundle import Resources
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
@@ -32,6 +33,14 @@ class LaunchContainer(Message, frozen=True):
     group_container: ContainerId = ContainerId("")
     """The container of the first task of this task's group. Containers with the same value share their group volumes
     and, on network `bridge`, their network namespace."""
+    principal: str = ""
+    """The framework's principal; set if the container has URIs or checks."""
+
+    @property
+    def tenant(self) -> str:
+        """The unit of the limits on concurrent downloads and probes: a client's principal, or an operator's framework.
+        A client can register many frameworks, so limits for each framework would not bound a client."""
+        return self.principal if self.principal and self.principal not in TRUSTED else self.framework_id
 
 
 class UpdateContainer(Message, frozen=True):

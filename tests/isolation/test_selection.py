@@ -43,3 +43,9 @@ def test_trial_goes_on_with_a_warning() -> None:
     assert choice.warning.startswith(
         "tasks are not kept apart (isolation: process), because this host has no cgroup v2"
     )
+
+
+def test_confinement_is_refused_where_it_would_have_no_effect() -> None:
+    Choice("cgroups").require_confinement()
+    with pytest.raises(ConfigError, match="confines no task"):
+        choose(None, trial=True, missing=MISSING).require_confinement()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import os
 import socket
 import threading
 import zipfile
@@ -144,3 +145,25 @@ def test_a_confined_task_gets_private_files_only_from_volume_roots(tmp_path: Pat
 def test_bad_urls(url: str, text: str) -> None:
     with pytest.raises(InvalidInput, match=f"service.uris: .*{text}"):
         service_spec({"name": "web", "shell": "true", "uris": [url]})
+
+
+def test_a_confined_task_gets_nothing_of_the_agents_process(tmp_path: Path) -> None:
+    with os.fdopen(os.memfd_create("secret")) as memory:
+        for path in ("/proc/self/maps", f"/proc/self/fd/{memory.fileno()}"):
+            with pytest.raises(FetchError, match="through /proc"):
+                fetch([parse_uri(path)], str(tmp_path), NEVER, sources=Sources(shared_roots=()))
+
+
+def test_principals_share_no_cached_file(server: Server, tmp_path: Path) -> None:
+    server.responses.append(OK + b"newer")
+    sources = Sources(Downloads(ContainerSettings()))
+    for principal in ("eve", "ann", "ann"):
+        fetch([parse_uri(f"{server.url}/a#cache")], str(tmp_path), NEVER, sources=sources, principal=principal)
+    sources.downloads.shrink(0)
+    assert ((tmp_path / "a").read_text(), len(server.paths)) == ("newer", 2)
+
+
+def test_a_malformed_redirect_is_explained(server: Server) -> None:
+    server.responses = [b"302 X\r\nLocation: http://[x/\r\n\r\n"]
+    with pytest.raises(Failed, match="is malformed"):
+        download_process.download(server.url, io.BytesIO(), 10, 120)

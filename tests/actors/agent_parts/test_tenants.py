@@ -1,0 +1,30 @@
+"""The tenants under which an agent counts downloads and probes."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.schedulers.specs import service_spec
+from mesos_actor.isolation.pipeline.preparation import queue_of
+from mesos_actor.protocol.messages.checks import StartCheck
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.testing import cluster
+from tests.actors.job_cluster import submit
+
+SERVICE = {"command": ["sleep", "1000"], "uris": ["http://host/file"], "health_check": {"shell": "true"}}
+
+
+@pytest.mark.parametrize(("principal", "tenants"), [("eve", 1), ("cluster", 2)])
+def test_more_frameworks_give_a_client_no_more_downloads_or_probes(principal: str, tenants: int) -> None:
+    sim = cluster(1)
+    with patch.object(Context, "send", autospec=True, side_effect=Context.send) as send:
+        for name in "ab":
+            submit(sim, "service", service_spec(SERVICE | {"name": name}), principal)
+        sim.run(5)
+    sent = [call.args[2] for call in send.call_args_list]
+    queues = [queue_of(one) for one in sent if isinstance(one, LaunchContainer)]
+    assert (len(queues), len(set(queues))) == (2, tenants)
+    assert {one.launch.tenant for one in sent if isinstance(one, StartCheck)} == set(queues)

@@ -17,9 +17,7 @@ other tasks run. This module only checks that the agent has its attribute; scori
 are compared as numbers: `2.0` is `2`. The handling of absent attributes follows Mesos' offer constraints
 (include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
 
-A regular expression comes from the framework's author and is run in the framework's own process, on texts of at most
-255 bytes. Python's matcher can still take very long over one with nested repetitions, like `(a+)+b`; its length is
-bounded, its shape is not.
+Regular expressions have RE2's syntax (actors/patterns.py).
 """
 
 from __future__ import annotations
@@ -30,6 +28,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from mesos_actor.actors.patterns import MAX_PATTERN_CHARS, matcher
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources import text as resource_text
@@ -37,11 +36,9 @@ from mesos_actor.protocol.resources.bundle import Attribute
 
 MAX_TEXT_CHARS = 1_000
 """Longer constraints are refused."""
-MAX_PATTERN_CHARS = 256
-"""Longer regular expressions are refused (RE2 in Mesos is bounded by memory instead)."""
 
-_COMPARISON = re.compile(r"\s*([^=!~]*?)\s*(==|!=|=~|!~)\s*(.*?)\s*", re.DOTALL)
-_EXISTENCE = re.compile(r"\s*(!?)\s*exists\s*\(\s*(.*?)\s*\)\s*", re.DOTALL)
+_COMPARISON = re.compile(r"([^=!~]*)(==|!=|=~|!~)\s*(.*)", re.DOTALL)
+_EXISTENCE = re.compile(r"(!?)\s*exists\s*\((.*)\)", re.DOTALL)
 _MARATHON = re.compile(r"([^:=!~]*):(UNIQUE|MAX_PER|GROUP_BY|CLUSTER|IS|LIKE|UNLIKE)(?::(.*))?", re.DOTALL)
 _ALIASES = {"IS": "==", "CLUSTER": "==", "LIKE": "=~", "UNLIKE": "!~"}
 _FIX = (
@@ -108,9 +105,9 @@ class Constraint(msgspec.Struct, frozen=True):
             case Operator.DIFFERS:
                 met = found != self.value
             case Operator.MATCHES:
-                met = found is not None and re.fullmatch(self.value, found) is not None
+                met = found is not None and matcher(self.value)(found)
             case Operator.MATCHES_NOT:
-                met = found is None or re.fullmatch(self.value, found) is None
+                met = found is None or not matcher(self.value)(found)
         if met:
             return None
         return f"{self}: the agent has {f'{self.name} {found}' if found is not None else f'no {self.name}'}"
@@ -140,19 +137,19 @@ def parse_constraint(text: str) -> Constraint:
     """The constraint written in `text`. Raises InvalidInput, naming the value and the fix."""
     if len(text) > MAX_TEXT_CHARS:
         raise resource_text.invalid("constraint", text, f"is longer than {MAX_TEXT_CHARS} characters", "shorten it")
-    if existence := _EXISTENCE.fullmatch(text):
+    if existence := _EXISTENCE.fullmatch(text.strip()):
         operator = Operator.EXISTS_NOT if existence[1] else Operator.EXISTS
-        return Constraint(_checked_name(text, existence[2]), operator)
+        return Constraint(_checked_name(text, existence[2].strip()), operator)
     written = text
     if marathon := _MARATHON.fullmatch(text.strip().removeprefix("@")):
         name, word, value = marathon.groups("")
         if word not in _ALIASES or (word == Operator.CLUSTER and not value):
             return _relation(text, name, Operator(word), value)
         written = name + _ALIASES[word] + value
-    comparison = _COMPARISON.fullmatch(written)
+    comparison = _COMPARISON.fullmatch(written.strip())
     if not comparison:
         raise resource_text.invalid("constraint", text, "is not a constraint", _FIX)
-    name, operator, value = _checked_name(text, comparison[1]), Operator(comparison[2]), comparison[3]
+    name, operator, value = _checked_name(text, comparison[1].strip()), Operator(comparison[2]), comparison[3]
     if not value:
         raise resource_text.invalid("constraint", text, "has no value", _FIX)
     if operator in (Operator.MATCHES, Operator.MATCHES_NOT):
@@ -184,8 +181,8 @@ def _checked_pattern(text: str, pattern: str) -> str:
         problem = f"has a regular expression longer than {MAX_PATTERN_CHARS} characters"
         raise resource_text.invalid("constraint", text, problem, "shorten it")
     try:
-        re.compile(pattern)
-    except (re.error, OverflowError, RecursionError) as problem:
+        matcher(pattern)
+    except InvalidInput as problem:
         fix = f"correct it: {problem}"
         raise resource_text.invalid("constraint", text, "has a bad regular expression", fix) from problem
     return pattern

@@ -78,7 +78,9 @@ def test_an_offer_meets_a_constraint_or_says_why_not(text: str, reason: str | No
         ("rack=~(", "has a bad regular expression; correct it: missing )"),
         ("rack=~" + "a" * 257, "has a regular expression longer than 256 characters"),
         ("rack==" + "a" * 1_000, "is longer than 1000 characters"),
-        ("rack=~a{99999999999}", "has a bad regular expression"),
+        ("rack=~a{9999}", "has a bad regular expression"),
+        ("rack=~a{400}", "pattern too large"),
+        (r"rack=~(a)\1", "has a bad regular expression"),
     ],
 )
 def test_a_bad_constraint_is_refused_with_value_and_fix(text: str, words: str) -> None:

@@ -78,6 +78,10 @@ class OfferTable:
         self.changes.note(new.offer_id)
         return new
 
+    def contended_agents(self, framework: FrameworkId) -> int:
+        """A lower bound on the agents that are on offer, but not to `framework`."""
+        return max(0, len(self._of_agent) - self.count_of(framework))
+
     def get(self, offer: OfferId) -> Outstanding | None:
         return self._all.get(offer)
 

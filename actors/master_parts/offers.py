@@ -150,6 +150,8 @@ class Offers:
             new.setdefault(allocation.framework_id, []).append(offer)
         for framework_id, offers in new.items():
             where = self.cluster.frameworks[framework_id].address
+            if contended := self.outstanding.contended_agents(framework_id):
+                offers[0] = replace(offers[0], contended_agents=contended)
             for at in range(0, len(offers), MAX_OFFERS_PER_MESSAGE):
                 ctx.send(where, scheduler.Offers(tuple(offers[at : at + MAX_OFFERS_PER_MESSAGE])))
             self.backoff.offered(framework_id)

@@ -55,6 +55,10 @@ class Placement:
             if not counts[value]:
                 del counts[value]
 
+    def count_on(self, agent_id: str) -> int:
+        """The number of counted tasks on an agent."""
+        return self._counts["agent"][agent_id]
+
     def score(self, site: Site) -> tuple[int, int]:
         """The score of a site for the next task; higher is better."""
         on_agent = self._counts["agent"][site["agent"]]

@@ -12,11 +12,11 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.framework import DEFAULT_REFUSE_S, Framework
 from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES
 from mesos_actor.actors.schedulers.service_copies import is_over
 from mesos_actor.actors.schedulers.service_drain import MovableService
-from mesos_actor.actors.schedulers.service_placement import ServicePlan
+from mesos_actor.actors.schedulers.service_placement import ServicePlan, SpreadWait
 from mesos_actor.actors.schedulers.sidecars import launches
 from mesos_actor.actors.schedulers.sites import Sites
 from mesos_actor.actors.schedulers.specs import ServiceSpec, service_spec
@@ -51,6 +51,7 @@ class Service(Framework):
         #: The deadline of the wake-up timer; 0 if it is not set.
         self.wake_us = 0
         self.sites = Sites({})
+        self.spread_wait = SpreadWait()
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -76,15 +77,17 @@ class Service(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         now_us = self._now_us()
-        plan = ServicePlan(self.state, self.sites, offers, now_us)
-        for offer, share, refusal in zip(offers, plan.shares, plan.refusals, strict=True):
+        max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
+        plan = ServicePlan(self.state, self.sites, offers, now_us, max_per_agent)
+        for at, (offer, share, refusal) in enumerate(zip(offers, plan.shares, plan.refusals, strict=True)):
+            refuse_s = (self.spread_wait.until_us - now_us) / 1_000_000 if at in plan.deferred else DEFAULT_REFUSE_S
             tasks = self.state.place(offer, now_us, share)
             self._keep()
             if tasks:
-                self.accept(offer, operations=launches(tasks))
+                self.accept(offer, operations=launches(tasks), refuse_s=refuse_s)
                 self.on_launched(tasks, offer)
             else:
-                self.decline(offer, why=refusal)
+                self.decline(offer, refuse_s, why=refusal)
         self.sites.save(self.persist, self.state.launched)
         self._go_on()
 
@@ -204,6 +207,8 @@ class Service(Framework):
             else:
                 self.suppress()
         self.declared = wanted
+        if not missing:
+            self.spread_wait = SpreadWait()
         self.wake_us = 0
         if wake_us := self.state.next_wake_us(now_us):
             self._wake_by(wake_us)

@@ -6,23 +6,48 @@ version with other constraints are ignored too, so an update can always reach th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from mesos_actor.actors.schedulers.constraints import Site, site_of
 from mesos_actor.actors.schedulers.placement import take_from
-from mesos_actor.actors.schedulers.scoring import Placement
+from mesos_actor.actors.schedulers.scoring import SPREAD, Placement
 from mesos_actor.actors.schedulers.service_copies import Copy
 from mesos_actor.actors.schedulers.service_state import Missing, ServiceState
 from mesos_actor.actors.schedulers.service_version import Version
 from mesos_actor.actors.schedulers.sites import Sites, has_zone
 from mesos_actor.protocol.messages.values import Offer
 
+SPREAD_WAIT_US = 2_000_000
+"""How long missing copies wait for agents that are on offer to other frameworks."""
+
+
+class SpreadWait:
+    """Limits the copies on one agent for a short time. Services that ask together get one agent each at first, and
+    would put all their copies there. (Delay scheduling: Zaharia et al., EuroSys 2010)"""
+
+    def __init__(self) -> None:
+        self.until_us = 0
+        self._agents = 0
+
+    def max_per_agent(self, state: ServiceState, offers: Sequence[Offer], now_us: int) -> int:
+        """Return an agent's even share of the copies during the wait, otherwise 0. Contention starts the wait."""
+        contended = max((offer.contended_agents for offer in offers), default=0)
+        if contended and state.spec.placement == SPREAD:
+            self.until_us = self.until_us or now_us + SPREAD_WAIT_US
+            self._agents = max(self._agents, len(offers) + contended)
+        return -(-state.spec.instances // self._agents) if now_us < self.until_us else 0
+
 
 class ServicePlan:
     """For each offer, the copies to launch there (`shares`), and the constraint that excludes more (`refusals`)."""
 
-    def __init__(self, state: ServiceState, sites: Sites, offers: Sequence[Offer], now_us: int) -> None:
+    def __init__(
+        self, state: ServiceState, sites: Sites, offers: Sequence[Offer], now_us: int, max_per_agent: int
+    ) -> None:
+        self._max_per_agent = max_per_agent
+        #: the indexes of the offers that `max_per_agent` has kept a copy from
+        self.deferred: set[int] = set()
         self.shares: list[list[Missing]] = [[] for _ in offers]
         self.refusals = [""] * len(offers)
         self._offers = offers
@@ -50,9 +75,16 @@ class ServicePlan:
                     seen[index].append(site)
         return placement
 
+    def _take(self, placement: Placement, reserve: Callable[[int], bool], at: int) -> bool:
+        if 0 < self._max_per_agent <= placement.count_on(self._offers[at].agent_id):
+            self.deferred.add(at)
+            return False
+        return reserve(at)
+
     def _plan(self, missing: Missing, placement: Placement) -> None:
         version, offers = missing.version, self._offers
-        take = partial(take_from, self._free, version.resources, version.spec.ports, version.spec.fixed_ports())
+        reserve = partial(take_from, self._free, version.resources, version.spec.ports, version.spec.fixed_ports())
+        take = partial(self._take, placement, reserve)
         rounds = [[copy for copy in missing.copies if copy.successor is None]]
         rounds += ([copy] for copy in missing.copies if copy.successor is not None)
         chosen: dict[int, list[Copy]] = {}
@@ -68,7 +100,7 @@ class ServicePlan:
                 own = None if own is None or own["agent"] == site["agent"] else own
             if own is not None:
                 placement.add(key, own)
-            if not found and not placement.relations:
+            if not found and not placement.relations and not self.deferred:
                 break  # the offers are used up
         for at, offer in enumerate(offers):
             self.refusals[at] = self.refusals[at] or placement.refusal(offer) or ""

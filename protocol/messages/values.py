@@ -274,6 +274,8 @@ class Offer(Value, frozen=True):
     """The agent's HTTP port; 0: none."""
     unavailability: Unavailability | None = None
     """The agent's planned maintenance."""
+    contended_agents: int = 0
+    """How many agents are on offer only to other frameworks, and may follow soon. Set in the first offer only."""
 
 
 class Launch(Value, frozen=True):

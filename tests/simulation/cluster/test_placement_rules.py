@@ -89,3 +89,14 @@ def test_a_batch_runs_one_instance_per_zone_at_a_time() -> None:
         assert counts(sim) == [0, 0, 1, 1]
         sim.run(3)
     assert mine.framework.state.outcome == "finished"
+
+
+@pytest.mark.parametrize(("constraints", "agents"), [([], 4), (["hostname:CLUSTER"], 1)])
+def test_services_that_start_together_wait_briefly_for_each_others_agents(constraints: list[str], agents: int) -> None:
+    sim = cluster(agents=4)
+    sim.run(2)
+    spec = service_spec(SERVICE | {"instances": 4, "cpus": 0.1, "mem": 16, "constraints": constraints})
+    services = [sim.add_framework(lambda: Service(spec), name=name) for name in "abcd"]
+    sim.run(4)
+    assert sum(counts(sim)) == 16
+    assert [len({agent for _, agent in one.framework.state.launched()}) for one in services] == [agents] * 4

@@ -19,8 +19,10 @@ from mesos_actor.simulation.checks.health import HealthFollowsProbes
 from mesos_actor.simulation.checks.history import HISTORY
 from mesos_actor.simulation.checks.hosts import CordonsAreRespected
 from mesos_actor.simulation.checks.intruder import INTRUSION
+from mesos_actor.simulation.checks.jobs import JOBS
 from mesos_actor.simulation.checks.machines import MACHINES
 from mesos_actor.simulation.checks.orders import ORDERS
+from mesos_actor.simulation.checks.placement import CopiesKeepTheirDistance
 from mesos_actor.simulation.checks.registry import REGISTRY
 from mesos_actor.simulation.checks.services import SERVICES
 from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
@@ -35,9 +37,10 @@ from mesos_actor.simulation.world.world import World
 ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
 INVARIANTS: tuple[type[ClusterInvariant], ...] = (
-    *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY),
+    *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY, *JOBS),
     *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, HealthFollowsProbes, GroupsShareTheirFate),
     SignalledAfterTheDelay,
+    CopiesKeepTheirDistance,
     CordonsAreRespected,
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""

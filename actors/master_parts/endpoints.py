@@ -15,7 +15,7 @@ from typing import Any
 
 from mesos_actor.actors.master_parts.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.entries import FrameworkEntry, TaskEntry
-from mesos_actor.protocol.ids import FrameworkId, host_of, id_number
+from mesos_actor.protocol.ids import FrameworkId, host_of, id_number, is_sidecar
 from mesos_actor.protocol.messages.discovery import NamedPort
 from mesos_actor.protocol.task_state import TaskState
 
@@ -42,7 +42,9 @@ def candidates(
         yield f"{term}.-1", lambda: {"kind": "service", "recovering_agents": list(cluster.not_reregistered)}, 1
     tasks = [(task, name) for framework, name in sources for task in framework.tasks.values() if task.number > last]
     for task, name in sorted(tasks, key=lambda pair: pair[0].number):
-        listed = is_ready(cluster, task) and (not name or _dns_name(_name_of(task)) == name)
+        listed = is_ready(cluster, task) and (
+            _dns_name(_name_of(task)) == name if name else not is_sidecar(task.task_id)
+        )
         yield f"{term}.{task.number}", partial(_endpoint_row, cluster, task) if listed else None, 1
 
 
@@ -54,7 +56,7 @@ def is_ready(cluster: ClusterState, task: TaskEntry) -> bool:
 
 
 def _sources(cluster: ClusterState, service: str) -> list[tuple[FrameworkEntry, str]]:
-    """The frameworks that `service` names, each with the name of the wanted tasks (empty: all).
+    """The frameworks that `service` names, each with the name of the wanted tasks (empty: all but sidecars).
 
     A name belongs to the principal of the oldest such framework, so that no other client can attract the traffic.
     """

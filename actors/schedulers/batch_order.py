@@ -8,11 +8,10 @@ or for any end can still start.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from mesos_actor.actors.schedulers.constraints import Constraint, first_unmet
 from mesos_actor.actors.schedulers.dependencies import (
     ENDED,
     FAILED,
@@ -23,10 +22,11 @@ from mesos_actor.actors.schedulers.dependencies import (
     verdict,
 )
 from mesos_actor.actors.schedulers.placement import fill
+from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from mesos_actor.actors.schedulers.specs import BatchSpec, TaskSpec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
-from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
-from mesos_actor.protocol.messages.values import Command, Offer
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, TaskId
+from mesos_actor.protocol.messages.values import Command, Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 
 
@@ -43,6 +43,8 @@ class Kept(msgspec.Struct, frozen=True, array_like=True):
     """Consecutive losses."""
     agent_losses: int = 0
     """How many of those losses included the loss of the agent."""
+    awaits_retry: bool = False
+    """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
 
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
@@ -63,7 +65,6 @@ class Group:
 
     __slots__ = (
         "command",
-        "constraints",
         "dependencies",
         "failed",
         "given_up",
@@ -71,10 +72,12 @@ class Group:
         "limit_ms",
         "limits",
         "opened",
+        "placement",
         "ready",
         "remaining",
         "resources",
         "result",
+        "retries",
         "running",
         "same_index",
         "skipped",
@@ -86,7 +89,7 @@ class Group:
         self.spec = spec
         self.command: Command = spec.to_command()
         self.resources: Resources = spec.total_resources(where)
-        self.constraints: tuple[Constraint, ...] = spec.parsed_constraints(where)
+        self.placement = Placement(spec.parsed_constraints(where), spec.placement)
         self.grace_ms = duration_ms(spec.kill_grace, where)
         self.limits = spec.task_limits(where)
         self.limit_ms = duration_ms(spec.time_limit, where)
@@ -99,6 +102,8 @@ class Group:
         self.given_up = False
         #: Indexes that may be launched now, subject to `max_running`.
         self.ready: deque[int] = deque()
+        #: Indexes that awaited a retry when the scheduler started.
+        self.retries: list[int] = []
         #: Numbers of instances that have not ended, that failed, and that were skipped.
         self.remaining = spec.instances
         self.failed = self.skipped = 0
@@ -114,7 +119,33 @@ class Group:
 
     def refusal(self, offer: Offer) -> str | None:
         """Why this group cannot use the offer, or None."""
-        return first_unmet(self.constraints, offer)
+        return self.placement.refusal(offer)
+
+    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources]) -> list[int]:
+        """How many instances to launch on each offer, of which `free` is left."""
+        waiting = self.launchable()
+        room = [len(self.fill(rest, waiting)[0]) for rest in free]
+        if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
+            return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
+        counts = [0] * len(offers)
+        order = list(range(len(offers)))
+        if self.spec.placement == SPREAD:
+            order.sort(key=lambda at: (room[at], at), reverse=True)  # of equal scores, the one with most room wins
+
+        def take(rank: int) -> bool:
+            at = order[rank]
+            fits = counts[at] < room[at]
+            counts[at] += fits
+            return fits
+
+        self.placement.choose([offers[at] for at in order], waiting, take)
+        return counts
+
+    def demand(self, role: Role) -> Demand:
+        """The demand of the instances that could be launched now."""
+        if self.placement.relations:
+            return Demand(role, self.resources, self.launchable() + EXTRA_CANDIDATES, spread=True)
+        return Demand(role, self.resources, self.launchable(), self.spec.placement == SPREAD)
 
     def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:
         """Return the resources of up to `most` instances that fit in `available`, and the remainder."""
@@ -205,6 +236,7 @@ class BatchOrder:
     def _open(self, group: Group) -> None:
         """Mark the unlaunched instances ready; with `same-index`, only those that wait for no other instance."""
         group.opened, name = True, group.spec.name
+        group.ready.extend(group.retries)
         waiting = (index for index in range(group.spec.instances) if (name, index) not in self.instances)
         if not group.same_index:
             group.ready.extend(waiting)

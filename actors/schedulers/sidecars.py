@@ -15,7 +15,7 @@ from mesos_actor.actors.schedulers.constraints import KEEPS_LIMITS, Constraint
 from mesos_actor.actors.schedulers.durations import Amount, duration_ms
 from mesos_actor.actors.schedulers.task_shape import Shape
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.ids import SIDECAR_NAME, TaskId
 from mesos_actor.protocol.messages.values import Command, Launch, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import shown
@@ -24,8 +24,6 @@ from mesos_actor.protocol.validation.task_group import sharing_error
 MAX_SIDECARS = 10
 MAX_GROUPS_PER_VERSION = 300
 """Copies with sidecars of one version in one Accept, which has at most 1,000 operations."""
-_NAME = r"[A-Za-z][A-Za-z0-9_-]{0,63}"
-_SIDECAR_ID = re.compile(rf"\.\d+:{_NAME}\Z").search
 _INHERITED = re.compile(r"PORT\d+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
 _OF_THE_MAIN_TASK = ("ports", "constraints", "placement", "max_agent_losses", "readiness_check")
 
@@ -111,7 +109,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             raise InvalidInput(f"{where}.sidecar: {problem}")
 
     def _check_sidecar(self, one: SidecarSpec, where: str) -> None:
-        if not re.fullmatch(_NAME, one.name) or sum(other.name == one.name for other in self.sidecar) > 1:
+        if not re.fullmatch(SIDECAR_NAME, one.name) or sum(other.name == one.name for other in self.sidecar) > 1:
             raise InvalidInput(
                 f"{where}.name: {shown(one.name)} must be unique, start with a letter, and have at most 64 letters, "
                 "digits, '_' and '-'"
@@ -125,11 +123,6 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         if own != main:
             raise InvalidInput(f"{where}.container.network: {shown(own)} is not the main task's; set it to {main!r}")
         replace(one, ports=self.ports).check(where)
-
-
-def is_sidecar(task_id: TaskId) -> bool:
-    """Return whether a built-in scheduler's task is a sidecar."""
-    return ":" in task_id and _SIDECAR_ID(task_id) is not None
 
 
 def launches(tasks: Sequence[Task]) -> list[Launch]:

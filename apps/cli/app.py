@@ -22,6 +22,7 @@ CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_I
 MODULES: dict[str, tuple[str, ...]] = {
     "serve": ("start", "init"),
     "work": ("run", "submit", "wait", "kill", "teardown", "logs"),
+    "files": ("files",),
     "exec_command": ("exec", "attach", "signal"),
     "show": ("status", "agents", "frameworks", "tasks", "offers", "roles", "why", "top"),
     "events": ("events",),
@@ -30,6 +31,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "masters": ("masters",),
     "registry": ("registry",),
     "simulate": ("sim", "replay"),
+    "cron": ("cron",),
     "operate": (),  # the default: a command that is not listed is looked for here
     "chaos": ("chaos",),
 }

@@ -147,7 +147,7 @@ def one_command(
         typer.Option(
             metavar="PATH",
             help="Put into its sandbox: a file or directory of this host by a relative path, a file of the agent by an "
-            "absolute one; may be repeated.",
+            "absolute one, or an http(s) URL with options such as #sha256=HEX&extract; may be repeated.",
         ),
     ] = None,
     stdout: Annotated[
@@ -172,7 +172,7 @@ def one_command(
     ] = 0,
     role: Annotated[str, typer.Option(help="The role to take offers in.")] = "*",
     constraint: Annotated[
-        list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1.")
+        list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
     ] = None,
     placement: Annotated[
         str,
@@ -302,7 +302,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from mesos_actor.apps.cli.detached import read_file
+        from mesos_actor.apps.cli.spec_files import read_file
 
         raw = read_file(Path(FROM_INPUT))
         items = item_lines(raw) if command else command_lines(raw)

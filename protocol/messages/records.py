@@ -49,7 +49,8 @@ class AgentIdentityRecord(Record, frozen=True):
 
 
 class AgentFrameworkRecord(Record, frozen=True):
-    """An agent's key `framework/<framework>`: a framework that has tasks or executors here."""
+    """An agent's key `framework/<framework>`: a framework that has tasks or executors here. Under
+    `owner/<framework>`, with only the principal: a framework that has left sandboxes here."""
 
     framework_id: FrameworkId
     info: FrameworkInfo
@@ -80,6 +81,8 @@ class ExecutorRecord(Record, frozen=True):
     """The host's boot id at the launch."""
     must_stop: bool = False
     """Its shutdown was requested."""
+    driver: str = ""
+    """The libprocess pid of its native driver, once that has registered."""
 
 
 class StreamRecord(Record, frozen=True):

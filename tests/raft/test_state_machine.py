@@ -40,6 +40,8 @@ COMMANDS = (
     "MarkGone",
     "AdmitFramework",
     "UpdateFramework",
+    "CreateJob",
+    "AppendToJob",
     "RemoveFramework",
     "SetWeight",
     "SetCordon",

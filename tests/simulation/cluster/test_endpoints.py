@@ -61,6 +61,13 @@ def test_a_copy_runs_for_the_delay_after_it_has_left_the_list(restart: bool) -> 
     sim.until(lambda: listed(sim) == ["web.0.2", "web.1.1"], 10)
 
 
+def test_sidecars_are_not_listed_and_outlast_the_delay() -> None:
+    sim = serving(sidecar=[{"name": "proxy", "command": WEB["command"]}])
+    kill_first(sim)
+    sim.run(2)
+    assert (listed(sim), running(sim)) == (BOTH[1:], 4)
+
+
 def test_a_forced_kill_ends_the_delay() -> None:
     sim = serving(shutdown_delay="1m")
     kill_first(sim)

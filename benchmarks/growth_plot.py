@@ -30,7 +30,7 @@ def main() -> None:
         axes.yaxis.set_major_formatter("{x:,g}")
         axes.minorticks_off()
         axes.grid(alpha=0.3)
-        axes.legend()
+        axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.2), ncols=3, frameon=False, fontsize=9)
     figure.savefig(HERE / "growth.png", dpi=90)
 
 

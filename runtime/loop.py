@@ -223,7 +223,7 @@ class Runtime(MessageLoop):
                     return
             self._pace(now_ns, due_us)
             self._set_alarm(due_us)
-            if self.cells and not self.alive():
+            if self.cells and all(cell.actor is None for cell in self.cells.values()):
                 self._done.set()
         except Exception as error:  # noqa: BLE001 a bug of ours: nothing may go on as if it had not happened
             self._log("error", "runtime_failed", {"error": error}, "", "")

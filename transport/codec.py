@@ -14,6 +14,7 @@ objects. Above `FRAME_TARGET_MESSAGES`, each message is decoded only on delivery
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Union
 
 import msgpack
@@ -247,6 +248,14 @@ def open_frame(data: bytes | memoryview, late: bool = False) -> tuple[Frame | Bu
     if bulk.version != PROTOCOL_VERSION:
         raise PeerError(_wrong_version(bulk.version))
     return bulk, []
+
+
+def packed(envelopes: Sequence[Envelope | msgspec.Raw]) -> Sequence[Envelope | msgspec.Raw]:
+    """Encode received envelopes again, for `read_envelope`. Decoded messages take several times the memory."""
+    try:
+        return msgspec.msgpack.decode(_encoder.encode(envelopes), type=list[msgspec.Raw])
+    except BAD_VALUE:
+        return envelopes  # they are delivered all the same
 
 
 def read_envelope(data: msgspec.Raw) -> Envelope | Unreadable:

@@ -15,7 +15,7 @@ import msgspec
 
 from mesos_actor.protocol.errors import PeerError
 from mesos_actor.protocol.ids import Address, Node, Principal, address
-from mesos_actor.transport.codec import Bulk, Envelope, Frame, Unreadable, read_envelope
+from mesos_actor.transport.codec import Bulk, Envelope, Frame, Unreadable, packed, read_envelope
 from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_trusted
 from mesos_actor.transport.security import CLUSTER
 from mesos_actor.transport.zmq_links import Connection, Link
@@ -30,6 +30,9 @@ LONG_TURN_NS = 1_000_000
 
 BEHIND_MESSAGES = 256
 """If an account has more messages in the intake, each of its connections is read at one frame per round."""
+
+MAX_DECODED_MESSAGES = 10_000
+"""If an account has more messages in the intake, further ones wait encoded: the intake's limits count encoded bytes."""
 
 
 class IntakePart(SendingHalf):
@@ -103,6 +106,8 @@ class IntakePart(SendingHalf):
             if urgent:
                 self._hand_over(link.node, principal, urgent)
                 envelopes = [envelope for envelope in frame.envelopes if envelope.to not in self._urgent]
+        if isinstance(frame, Frame) and self._is_behind(link.account, MAX_DECODED_MESSAGES):
+            envelopes = packed(envelopes)
         if envelopes:
             account = self._intake.add(link.account, Parcel(link.node, principal, envelopes, size_bytes))
             if isinstance(source, Connection):
@@ -124,10 +129,10 @@ class IntakePart(SendingHalf):
         if link is not None:
             self._lose(link, SENDS_TOO_MUCH)
 
-    def _is_behind(self, name: str) -> bool:
-        """Whether the account has so many queued messages that its connections should be read slowly."""
+    def _is_behind(self, name: str, messages: int = BEHIND_MESSAGES) -> bool:
+        """Whether the account has more than `messages` queued messages."""
         account = self._intake.get(name)
-        return account is not None and account.messages > BEHIND_MESSAGES
+        return account is not None and account.messages > messages
 
     def _tell_of_loss(self, node: Node, account: str) -> None:
         """Report a lost link after its queued messages: no message of the old epoch may follow the report."""

@@ -92,8 +92,9 @@ class Snapshot:
             return [value.func, value.args, value.keywords, vars(value)]
         if kind in (FunctionType, BuiltinFunctionType) or issubclass(kind, type):
             module = sys.modules.get(value.__module__) if value.__module__ != "__main__" else None
-            if self._is_importable(module) and vars(module).get(value.__qualname__) is value:
-                self._variables.append((vars(module), value.__qualname__))
+            name = value.__qualname__
+            if self._is_importable(module) and vars(module).get(name) is value:
+                self._variables.append((vars(module), name))
                 return [module]
         return self._function_parts(value) if kind is FunctionType else None
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -95,6 +96,25 @@ def test_long_unreadable_frames_are_read_one_at_a_time(
     assert emptied == [False] * 3, "after each of them the loop has its turn before the socket is read again"
 
 
+def test_a_long_queue_waits_encoded_and_in_order(world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.transport.zmq_intake.MAX_DECODED_MESSAGES", 0)
+    master, agent = world.listening(keys), world.end(keys)
+    connected(world, agent, master)
+    read_late = Mock(wraps=master.transport._read_late)
+    monkeypatch.setattr(master.transport, "_read_late", read_late)
+    busy, intake = Busy(master), master.transport._intake
+    agent.send(address(master.node, "master"), Ping(Term(1)))
+    world.run_until(lambda: intake.cost_bytes > 0)
+    first_bytes = intake.cost_bytes
+    agent.send(address(master.node, "master"), Ping(Term(2)))
+    world.run_until(lambda: intake.cost_bytes > first_bytes)
+    busy.waiting = 0
+    world.run_until(lambda: len(master.delivered) == 3)
+
+    assert [found.message for found in master.delivered] == [Ping(Term(n)) for n in range(3)]
+    assert read_late.call_count == 1
+
+
 def test_a_question_does_not_wait_behind_anothers_flood(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
     master, flooder, asker = world.listening(keys), world.end(bob), world.end(keys)
     connected(world, flooder, master)
@@ -181,7 +201,8 @@ def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(world: ZmqWorld, k
     tight = msgspec.structs.replace(QUICK, high_water_frames=2, max_unread_bytes=4 << 20)
     master, reader = world.listening(keys, settings=tight), world.end(bob, settings=tight)
     connected(world, reader, master)
-    silent = [world.end(bob, settings=tight) for _ in range(2)]
+    no_pings = msgspec.structs.replace(tight, heartbeat_interval_ms=0)  # the outcome must not depend on their timing
+    silent = [world.end(bob, settings=no_pings) for _ in range(2)]
     for client in silent:
         connected(world, client, master)
         dialled = next(iter(client.transport._dialled.values())).dialled

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import itertools
 import json
 import os
 import random
@@ -49,6 +50,7 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.values import AgentInfo
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.open_directory import open_directory
@@ -273,7 +275,8 @@ class Holder(Framework):
 
     def __init__(self, tasks: int) -> None:
         self.left = self.total = tasks
-        self.running = 0
+        self.running: set[str] = set()
+        self.numbers = itertools.count()
         self.all_run = asyncio.Event()
         self.offered_s = 0.0
         self.waiting = False
@@ -285,13 +288,18 @@ class Holder(Framework):
             self.offered.set()
         for offer in offers:
             bundles, _ = fill(offer.resources, SMALL, 0, min(self.left, TASKS_AN_AGENT))
-            tasks = [Task(task_id=f"t{self.left - at}", resources=b, command=TRUE) for at, b in enumerate(bundles)]  # type: ignore[arg-type]
+            tasks = [Task(task_id=f"t{next(self.numbers)}", resources=b, command=TRUE) for b in bundles]  # type: ignore[arg-type]
             self.left -= len(tasks)
             self.accept(offer, tasks, refuse_s=0.0 if self.left else 3_600.0)
 
     def on_update(self, status: Status) -> None:
-        self.running += status.state is TaskState.RUNNING
-        if self.running == self.total:
+        if status.state is TaskState.RUNNING:
+            self.running.add(status.task_id)
+        elif status.state in TERMINAL:  # on a busy host, an offer can expire before it is accepted
+            self.left += 1
+            if self.left == 1:
+                self.revive()
+        if len(self.running) == self.total:
             self.all_run.set()
 
     def on_disconnected(self) -> None:

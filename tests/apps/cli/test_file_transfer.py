@@ -36,7 +36,7 @@ def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
         try:
             piece = read_piece(str(top), request.path, request.offset_bytes, request.length_bytes)
         except ReadError as error:
-            return FileData(request.operation_id, b"", 0, 0, error=str(error))
+            return FileData(request.operation_id, 0, 0, b"", error=str(error))
         return FileData(request.operation_id, *piece)
 
     client: Any = SimpleNamespace(ask=ask, timeout_s=1)

@@ -83,8 +83,8 @@ class NativeDrivers:
 
     def on_peer_gone(self, ctx: Context, gone: PeerGone) -> None:
         """Disconnect the framework of a driver whose connection has closed."""
-        mailbox = self._mailboxes.pop(gone.peer, None)
-        if mailbox is not None:
+        mailbox = self._mailboxes.get(gone.peer) if gone.principal else self._mailboxes.pop(gone.peer, None)
+        if mailbox is not None and gone.principal in ("", self._admission.subscribers.get(mailbox)):
             ctx.send(mailbox, HttpGone(0))
 
     def forget(self, ctx: Context, mailbox: Address) -> None:

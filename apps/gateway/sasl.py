@@ -9,6 +9,7 @@
                                       ◀──  AuthenticationCompletedMessage, or AuthenticationFailedMessage
 
 Success authenticates the TCP connection that carried the exchange; the driver sends its calls on the same connection.
+When that connection closes, as after a revocation, the driver's framework is disconnected.
 Source: Mesos src/authentication/cram_md5/authenticatee.cpp.
 """
 
@@ -23,6 +24,7 @@ from collections.abc import Mapping
 import msgspec
 
 from mesos_actor.actors.gateway_parts.answers import HTTP
+from mesos_actor.actors.gateway_parts.native_drivers import PEER as DRIVER
 from mesos_actor.actors.gateway_parts.translation import Json
 from mesos_actor.actors.gateway_parts.voices import LIBPROCESS, MAX_PORT
 from mesos_actor.apps.gateway.credentials import PROXY_HEADERS, SASL_SUFFIX, Credentials
@@ -31,12 +33,14 @@ from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
 from mesos_actor.apps.gateway.http_server import HttpServer
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.mesos.codec import CallError, read_protobuf, write_protobuf
-from mesos_actor.protocol.messages.http import ClosePeer, HttpResponse, PeerMessage
+from mesos_actor.protocol.messages.http import ClosePeer, HttpResponse, PeerGone, PeerMessage
 from mesos_actor.transport.security import ANONYMOUS
 
 PREFIX = b"/master/mesos.internal.Authenticat"
 MECHANISM = "CRAM-MD5"
 MAX_MESSAGE_BYTES = 1 << 10
+MAX_DRIVERS = 64
+"""Limit on the drivers of one connection. The one that has been silent longest is disconnected."""
 PEER = re.compile(r"crammd5[-_]authenticatee\([0-9]{1,10}\)@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})")
 
 
@@ -55,6 +59,9 @@ class SaslServer(HttpServer):
         self._pending: dict[HttpConnection, _Exchange] = {}
         #: The principal and the secret that each connection has proved.
         self._proved: dict[HttpConnection, tuple[Principal, bytes]] = {}
+        #: The drivers of each such connection, as the messages that disconnect them; and each driver's connection.
+        self._drivers: dict[HttpConnection, dict[PeerGone, None]] = {}
+        self._connection_of: dict[PeerGone, HttpConnection] = {}
         #: Refusals since the last review, by text. A driver discards responses, so only the log can show them.
         self._refusals: Counter[str] = Counter()
 
@@ -79,9 +86,28 @@ class SaslServer(HttpServer):
         super().closed(connection)
         self._proved.pop(connection, None)
         self._finish(connection)
+        self._disconnect_drivers(connection)
+
+    def _disconnect_drivers(self, connection: HttpConnection, keep: int = 0) -> None:
+        drivers = self._drivers[connection] if keep else self._drivers.pop(connection, {})
+        while len(drivers) > keep:
+            gone = next(iter(drivers))
+            del drivers[gone], self._connection_of[gone]
+            self._outlet.send(self.actor, gone)
+
+    def _note_driver(self, connection: HttpConnection, request: Request) -> None:
+        if request.principal and DRIVER.fullmatch(peer := request.headers.get("libprocess-from", "")):
+            gone = PeerGone(peer, request.principal)
+            if gone in self._connection_of:
+                del self._drivers[self._connection_of[gone]][gone]
+            self._connection_of[gone] = connection
+            self._drivers.setdefault(connection, {})[gone] = None
+            self._disconnect_drivers(connection, keep=MAX_DRIVERS)
 
     def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
         if not request.target.startswith(PREFIX):
+            if connection in self._proved:
+                self._note_driver(connection, request)
             super().dispatch(exchange, connection, request)
             return
         try:
@@ -111,7 +137,10 @@ class SaslServer(HttpServer):
         elif kind == "mesos.internal.AuthenticationStepMessage" and pending.challenge:
             if request.principal != ANONYMOUS:
                 response = read_protobuf(kind, bytes(request.body[:MAX_MESSAGE_BYTES]))["data"]
-                self._proved[connection] = self._verified(pending.challenge, response)
+                proof = self._verified(pending.challenge, response)
+                if self._proved.get(connection) != proof:
+                    self._disconnect_drivers(connection)  # the earlier secret is no longer reviewed
+                self._proved[connection] = proof
             self._post(connection, "Completed")
             self._finish(connection)
         else:

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.isolation.docker.engine import DockerEngine, EngineError
+from mesos_actor.isolation.docker.engine import CALL_TIMEOUT_S, DockerEngine, EngineError
 from mesos_actor.isolation.launcher.process_tree import stat_of
 from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
 
@@ -65,7 +65,10 @@ class _Session:
         output = threading.Thread(target=self._copy_output, daemon=True)
         output.start()
         self._pid, exit_code = self._engine.inspect_exec(self._id)
+        deadline_s = time.monotonic() + CALL_TIMEOUT_S
         while not self._pid and exit_code is None:
+            if time.monotonic() > deadline_s:
+                raise EngineError("refused", f"the command has not started after {CALL_TIMEOUT_S} s")
             time.sleep(POLL_S)
             self._pid, exit_code = self._engine.inspect_exec(self._id)
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import functools
 import signal
@@ -31,6 +32,7 @@ from mesos_actor.protocol.senders import Sender, may_send
 if TYPE_CHECKING:
     from mesos_actor.isolation.exec_sessions.streams import Streams
 
+MAX_ENGINE_THREADS = 4
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (SpawnExec, OpenAttachment, EndAttachment, SendSignal, ReadExec, WriteExec, ControlExec, CloseExec), Sender.PORT
 )
@@ -75,7 +77,9 @@ class ExecPort:
             elif isinstance(request, OpenAttachment):
                 self._sessions[name] = Attachment(request, targets, send)
             elif container := targets.engine_name(request.launch):
-                sent = asyncio.get_running_loop().run_in_executor(None, _signal_in_engine, container, request)
+                sent = asyncio.get_running_loop().run_in_executor(
+                    _engine_threads(), _signal_in_engine, container, request
+                )
                 sent.add_done_callback(lambda done: send(done.result()))
             else:
                 with targets.open(request.launch, request.pid) as target:
@@ -91,6 +95,12 @@ class ExecPort:
         """Kill all sessions. The port stays usable."""
         while self._sessions:
             self._sessions.popitem()[1].close()
+
+
+@functools.cache
+def _engine_threads() -> concurrent.futures.Executor:
+    """Not the loop's default pool, which authenticates executors and must not wait behind a slow engine."""
+    return concurrent.futures.ThreadPoolExecutor(MAX_ENGINE_THREADS, "engine-signal")
 
 
 def _signal_in_engine(container: str, request: SendSignal) -> ExecResult:

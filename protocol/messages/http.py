@@ -96,3 +96,5 @@ class PeerGone(Message, frozen=True):
     """The connection to a libprocess peer has closed, so the peer counts as dead."""
 
     peer: str
+    principal: Principal = Principal("")
+    """If set, the closed connection is the peer's own, on which it had proved this principal by SASL."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hmac
+import json
 import sys
 from collections.abc import Iterator
 from http.client import HTTPConnection
@@ -80,6 +81,22 @@ def test_a_proof_holds_for_one_connection_and_one_secret(driver: Peer, secret: s
     file.unlink()
     with contextlib.suppress(ConnectionError):  # the gateway's periodic review may close the connection first
         assert driver.post("Call", call) == 401
+
+
+def test_a_revoked_secret_ends_the_subscription(master: str, driver: Peer, secret: str, cluster_keys: Path) -> None:
+    headers = {"Authorization": f"Bearer {create_secret(cluster_keys / 'authorized', 'viewer')}"}
+    authenticate(driver, "marathon", secret)
+    driver.post("Call", SUBSCRIBE)
+    framework_id = driver.expect("FrameworkRegistered")["framework_id"]["value"]
+    (cluster_keys / "authorized" / "marathon.sasl").unlink()
+
+    def is_removed() -> bool:
+        with contextlib.closing(HTTPConnection(master, timeout=LIMIT_S)) as connection:
+            connection.request("GET", f"/frameworks?framework_id={framework_id}", headers=headers)
+            response = connection.getresponse()
+            return response.status == 200 and bool(json.load(response)["completed_frameworks"])
+
+    until(is_removed, "the framework is removed")
 
 
 @pytest.mark.parametrize(("is_group", "exit_status"), [(False, libprocess_peer.EXIT_STATUS), (True, 0)])

@@ -91,6 +91,7 @@ class MasterGateway(Actor):
 
     @handles(HttpRequest, sender=Sender.PORT)
     def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
+        self.facts.verbosity.note(ctx, request)
         routes.dispatch(ctx, self.routes, request, "/master")
 
     @handles(HttpGone, sender=Sender.PORT)

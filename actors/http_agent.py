@@ -54,7 +54,8 @@ class HttpAgent(Agent):
         operator_api = AgentOperatorApi(view, files, measurements, self._nested)
         process = ProcessEndpoints(view.flags, measurements.metrics, "slave", FAMILIES)
         for_clients = {
-            **process.routes(READONLY, READWRITE),
+            **process.routes(READONLY),
+            "/logging/toggle": Route(view.verbosity.toggle, READWRITE, of_master=False),
             "/containers": Route(endpoints.containers, READONLY),
             "/monitor/statistics": Route(functools.partial(endpoints.containers, with_status=False), READONLY),
             "/mesos.internal.FrameworkToExecutorMessage": Route(self._executor_api.on_driver_message, READWRITE),
@@ -80,6 +81,7 @@ class HttpAgent(Agent):
 
     @handles(HttpRequest, sender=Sender.PORT)
     def on_http_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
+        self._view.verbosity.note(ctx, request)
         dispatch(ctx, self.routes, request, "/slave(1)")
 
     @handles(HttpDrained, sender=Sender.PORT)

@@ -25,3 +25,10 @@ MESSAGE_METRICS: dict[str, type[Message]] = {
     "unregister_framework": scheduler.Teardown,
 }
 """The message type that each `master/messages_` metric counts. Registrations include re-registrations."""
+RELAY_METRICS: dict[str, type[Message]] = {
+    "executor_to_framework_messages": scheduler.FromExecutor,
+    "framework_to_executor_messages": scheduler.ToExecutor,
+    "status_update_acknowledgements": scheduler.Acknowledge,
+    "status_updates": scheduler.Update,
+}
+"""The message type that each pair of `master/valid_` and `master/invalid_` metrics counts."""

@@ -295,7 +295,7 @@ class RegistryPort:
         applied = replica.apply_some(APPLIED_A_TURN)
         for index, term, result in applied:
             if index in self._pending:
-                self._answer(index, term, result)
+                self._answer(index, term, result, replica.machine.state.size_bytes)
         self._compact()
         self._check_key()
         if replica.members.settle():
@@ -401,13 +401,13 @@ class RegistryPort:
     def _refuse(self, to: Address, operation_id: OperationId, reason: str, text: str, leader: Address = NOBODY) -> None:
         self._outlet.send(to, ProposalRefused(operation_id, reason, text, leader))
 
-    def _answer(self, index: int, term: int, result: Result | None) -> None:
+    def _answer(self, index: int, term: int, result: Result | None, size_bytes: int) -> None:
         """Answer the proposal at the committed `index`; refuse it if another term's entry took its place."""
         expected, operation_id, sender = self._pending.pop(index)
         if term != expected or result is None:
             self._refuse(sender, operation_id, "stale-term", "Another leader wrote this entry", self._leader())
         elif isinstance(result.outcome, Applied):
-            committed = Committed(operation_id, index, result.outcome.records, result.outcome.removed)
+            committed = Committed(operation_id, index, result.outcome.records, result.outcome.removed, size_bytes)
             self._outlet.send(sender, committed)
         else:
             self._refuse(sender, operation_id, result.outcome.reason, result.outcome.text)

@@ -77,7 +77,9 @@ class AgentEndpoints:
         }
 
     def _executor(self, executor: ExecutorView) -> Json:
-        tasks = executor.tasks
+        def tasks(*lists: str) -> list[Json]:
+            return [task_json(row, self._view.address) for name in lists for row in executor.tasks[name]]
+
         return {
             "id": executor.executor_id,
             "name": executor.name,
@@ -87,9 +89,9 @@ class AgentEndpoints:
             "resources": resources_json((executor.resources,)),
             "role": executor.role,
             **({"type": "CUSTOM"} if executor.is_custom else {}),
-            "tasks": list(map(task_json, tasks["launched"])),
-            "queued_tasks": list(map(task_json, tasks["queued"])),
-            "completed_tasks": list(map(task_json, tasks["completed"] + tasks["terminated"])),
+            "tasks": tasks("launched"),
+            "queued_tasks": tasks("queued"),
+            "completed_tasks": tasks("completed", "terminated"),
         }
 
     def containers(self, ctx: Context, request: HttpRequest, with_status: bool = True) -> None:

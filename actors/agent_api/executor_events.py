@@ -5,6 +5,8 @@ from __future__ import annotations
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.agent_parts.workload import Executor
 from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_json, check_status_of
+from mesos_actor.actors.gateway_parts.container_translation import container_json
+from mesos_actor.actors.gateway_parts.discovery import discovery_json
 from mesos_actor.actors.gateway_parts.operator_messages import framework_info, plain
 from mesos_actor.actors.gateway_parts.translation import MILLISECOND_NS, Json, labels_json
 from mesos_actor.protocol.errors import InternalError
@@ -21,7 +23,7 @@ from mesos_actor.protocol.messages.executors import (
     ShutdownYourself,
 )
 from mesos_actor.protocol.messages.scheduler import ToExecutor
-from mesos_actor.protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Status, Task
+from mesos_actor.protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Status, Task, Uri
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 CHANGED_CHECKS = {f"REASON_{reason}": purpose for purpose, reason in CHECK_REASONS.items()}
@@ -41,9 +43,16 @@ def executor_info(executor: Executor) -> Json:
         "command": _command_info(info.command),
         "resources": plain(info.resources, executor.role),
     }
-    if info.data:
-        found["data"] = info.data
-    return found
+    if info.labels:
+        found["labels"] = labels_json(info.labels)
+    if info.command.container is not None:
+        found["container"] = container_json(info.command.container)
+    return found | {name: value for name in ("data", "name", "source") if (value := getattr(info, name))}
+
+
+def _uri(uri: Uri) -> Json:
+    found: Json = {"value": uri.path, "executable": uri.executable, "extract": uri.extract or uri.auto_extract}
+    return found | {name: value for name in ("cache", "output_file") if (value := getattr(uri, name))}
 
 
 def _command_info(command: Command) -> Json:
@@ -54,6 +63,8 @@ def _command_info(command: Command) -> Json:
         found["arguments"] = list(command.argv)
     if command.env:
         found["environment"] = {"variables": [{"name": name, "value": value} for name, value in command.env.items()]}
+    if command.uris:
+        found["uris"] = list(map(_uri, command.uris))
     if command.user:
         found["user"] = command.user
     return found
@@ -75,6 +86,8 @@ def _task_info(task: Task, executor: Executor, agent_id: Json) -> Json:
         found["kill_policy"] = _kill_policy(task.kill_grace_ms)
     if task.data:
         found["data"] = task.data
+    if task.discovery is not None:
+        found["discovery"] = discovery_json(task.discovery)
     if task.labels:
         found["labels"] = labels_json(task.labels)
     return found | {purpose: check_json(check, purpose) for purpose, check in task.checks().items()}

@@ -27,6 +27,8 @@ from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.http import HttpRequest
 
 WAITS = ("WAIT_CONTAINER", "WAIT_NESTED_CONTAINER")
+NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"
+"""The answer of a Mesos agent without resource providers (src/resource_provider/daemon.cpp)."""
 TASK_LISTS = ("pending", "queued", "launched", "terminated", "completed")
 
 
@@ -42,16 +44,17 @@ class AgentOperatorApi:
             "GET_FLAGS": lambda request: {"flags": _pairs(view.flags(request))},
             "GET_FRAMEWORKS": lambda request: _frameworks(view.frameworks(request.principal)),
             "GET_HEALTH": lambda _: {"healthy": True},
-            "GET_LOGGING_LEVEL": lambda _: {"level": 0},
+            "GET_LOGGING_LEVEL": lambda _: {"level": view.verbosity.level},
             "GET_OPERATIONS": lambda _: {},
             "GET_RESOURCE_PROVIDERS": lambda _: {},
-            "GET_STATE": lambda request: _state(view.frameworks(request.principal)),
-            "GET_TASKS": lambda request: _tasks(view.executors(request.principal)),
+            "GET_STATE": lambda request: _state(view.frameworks(request.principal), view.address),
+            "GET_TASKS": lambda request: _tasks(view.executors(request.principal), view.address),
             "GET_VERSION": lambda _: {"version_info": VERSION},
         }
         self._deferred: dict[str, Callable[[Context, HttpRequest, Json, Reply], None]] = {
             "GET_CONTAINERS": self._get_containers,
             "GET_METRICS": self._get_metrics,
+            "SET_LOGGING_LEVEL": lambda ctx, request, call, _: view.verbosity.on_call(ctx, request, call),
             "LIST_FILES": files.list_files,
             "READ_FILE": files.read_file,
             **dict.fromkeys(WAITS, nested.wait),
@@ -87,6 +90,8 @@ class AgentOperatorApi:
             reply(ctx, self._reads[kind](request))
         elif kind in self._deferred:
             self._deferred[kind](ctx, request, payload, reply)
+        elif kind.endswith("_RESOURCE_PROVIDER_CONFIG"):
+            raise CallError(500, NO_PROVIDERS)
         else:
             raise CallError(501, STATUS_TEXTS[501])
 
@@ -118,8 +123,11 @@ def _ids(executor: ExecutorView) -> Json:
     return {"framework_id": {"value": executor.framework_id}, "executor_id": {"value": executor.executor_id}}
 
 
-def _tasks(executors: list[ExecutorView]) -> Json:
-    return {f"{name}_tasks": [task_message(row) for one in executors for row in one.tasks[name]] for name in TASK_LISTS}
+def _tasks(executors: list[ExecutorView], address: str) -> Json:
+    return {
+        f"{name}_tasks": [task_message(row, address) for one in executors for row in one.tasks[name]]
+        for name in TASK_LISTS
+    }
 
 
 def _executors(executors: list[ExecutorView]) -> Json:
@@ -139,10 +147,10 @@ def _frameworks(frameworks: list[FrameworkView]) -> Json:
     return found
 
 
-def _state(frameworks: list[FrameworkView]) -> Json:
+def _state(frameworks: list[FrameworkView], address: str) -> Json:
     executors = [executor for framework in frameworks for executor in framework.executors]
     return {
-        "get_tasks": _tasks(executors),
+        "get_tasks": _tasks(executors, address),
         "get_executors": _executors(executors),
         "get_frameworks": _frameworks(frameworks),
     }

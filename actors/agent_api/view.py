@@ -19,6 +19,7 @@ from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
 from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.operator_messages import plain
 from mesos_actor.actors.gateway_parts.translation import Json, attributes_json
+from mesos_actor.actors.gateway_parts.verbosity import Verbosity
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, TaskId, node_of
 from mesos_actor.protocol.messages.http import HttpRequest
@@ -78,6 +79,8 @@ class AgentView:
         self.workload = workload
         self.sandboxes = f"{work_dir}/sandboxes"
         self.started_us = 0
+        self.address = f"tcp://{settings.http_endpoint}/agent"
+        self.verbosity = Verbosity()
         self._work_dir = work_dir
 
     @property

@@ -17,6 +17,7 @@ from mesos_actor.actors.gateway_parts.discovery import discovery_json
 from mesos_actor.actors.gateway_parts.domains import domain_field
 from mesos_actor.actors.gateway_parts.host_json import cordon_fields
 from mesos_actor.actors.gateway_parts.message_parts import KeptTexts
+from mesos_actor.actors.gateway_parts.mirror import Mirror
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.actors.gateway_parts.mirrored_words import (
     AGENT_CAPABILITIES,
@@ -32,6 +33,7 @@ from mesos_actor.actors.gateway_parts.mirrored_words import (
     transitions,
     used_by,
 )
+from mesos_actor.actors.gateway_parts.network_infos import add_address
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.watching import ExecutorRow, OfferRow, TaskRow
 from mesos_actor.protocol.resources import ranges
@@ -245,8 +247,8 @@ def states_json(holder_states: Mapping[Any, int]) -> dict[str, int]:
 class EndpointJson:
     """Encodes frameworks and tasks, and caches the encoded tasks and offers."""
 
-    def __init__(self) -> None:
-        self.tasks = KeptTexts(lambda row: encode(task_json(row)), MAX_KEPT_BYTES)
+    def __init__(self, mirror: Mirror) -> None:
+        self.tasks = KeptTexts(lambda row: encode(task_json(row, mirror.state.address_of(row))), MAX_KEPT_BYTES)
         self.offers = KeptTexts(lambda row: encode(offer_json(row)), MAX_KEPT_BYTES)
 
     def task(self, row: TaskRow) -> bytes:
@@ -288,14 +290,14 @@ def labels_json(labels: Mapping[str, str]) -> list[Json]:
     return [{"key": key, "value": value} for key, value in labels.items()]
 
 
-def task_json(row: TaskRow) -> Json:
+def task_json(row: TaskRow, agent_address: str) -> Json:
     """Return a task as `/state` shows it."""
     statuses = []
     for time_us, state, _reason, _message in transitions(row.history):
         status: Json = {"state": f"TASK_{state}", "timestamp": time_us / SECOND_US}
         if row.container_id:
             status["container_status"] = {"container_id": {"value": row.container_id}}
-        statuses.append(status)
+        statuses.append(add_address(status, agent_address))
     if statuses and row.healthy is not None:
         statuses[-1]["healthy"] = row.healthy
     found: Json = {

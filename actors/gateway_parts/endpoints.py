@@ -47,9 +47,10 @@ class Endpoints:
 
     def __init__(self, facts: Facts) -> None:
         self._facts = facts
-        self._json = EndpointJson()
+        self._json = EndpointJson(facts.mirror)
         self.routes = {
-            **ProcessEndpoints(facts.flags, facts.measure, "master", FAMILIES).routes(READONLY, READWRITE),
+            **ProcessEndpoints(facts.flags, facts.measure, "master", FAMILIES).routes(READONLY),
+            "/logging/toggle": Route(facts.verbosity.toggle, READWRITE, of_master=False),
             "/redirect": Route(self._redirect, realm="", exact=True),
             "/state": Route(self._state),
             "/state-summary": Route(self._state_summary),

@@ -103,9 +103,10 @@ class EventStreams:
         """Convert `event` to a master.Event, or to None if Mesos has no such event."""
         match event:
             case TaskAdded(row, history):
-                return {"type": "TASK_ADDED", "task_added": {"task": task_message(row, history)}}
+                task = task_message(row, self._mirror.state.address_of(row), history)
+                return {"type": "TASK_ADDED", "task_added": {"task": task}}
             case TaskUpdated(row, transition):
-                status = status_message(row, transition)
+                status = status_message(row, self._mirror.state.address_of(row), transition)
                 updated = {"framework_id": {"value": row.framework_id}, "status": status, "state": status["state"]}
                 return {"type": "TASK_UPDATED", "task_updated": updated}
             case AgentAdded(row):

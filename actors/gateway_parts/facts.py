@@ -14,6 +14,7 @@ from mesos_actor.actors.gateway_parts.mirror_events import Event
 from mesos_actor.actors.gateway_parts.mirrored_state import MirroredState
 from mesos_actor.actors.gateway_parts.mirrored_words import MESOS_VERSION
 from mesos_actor.actors.gateway_parts.translation import Json
+from mesos_actor.actors.gateway_parts.verbosity import Verbosity
 from mesos_actor.protocol.ids import Address, OperationId, local, node_of
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
@@ -41,6 +42,7 @@ class Facts:
     def __init__(self, feed: Feed, streams: EventStreams, own: Address, hostname: str, attributes: Attributes) -> None:
         self.domain = domain_field(attributes)
         self.feed = feed
+        self.verbosity = Verbosity()
         self.mirror = feed.mirror
         self._streams = streams
         self._own = own

@@ -11,32 +11,41 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
-from mesos_actor.actors.gateway_parts.domains import REMOTE, REMOTE_REFUSE_MS, domain_field, is_remote
 from mesos_actor.actors.gateway_parts.inverse_offers import InverseOfferBook
 from mesos_actor.actors.gateway_parts.live_tasks import LiveTasks
+from mesos_actor.actors.gateway_parts.network_infos import add_address
+from mesos_actor.actors.gateway_parts.offer_constraints import OfferConstraints
+from mesos_actor.actors.gateway_parts.offer_queue import OFFERS_TIMER, OfferQueue
 from mesos_actor.actors.gateway_parts.scheduler_calls import Calls
 from mesos_actor.actors.gateway_parts.status_texts import as_in_mesos
-from mesos_actor.actors.gateway_parts.subscription_rules import subscription_error
+from mesos_actor.actors.gateway_parts.subscription_rules import SubscribeRequest, subscription_error
 from mesos_actor.actors.gateway_parts.translation import (
     LOST_STATES,
     Capabilities,
     Json,
     capabilities_of,
     framework_info,
-    offer_json,
     status_json,
     uuid_of,
     wait_status,
 )
-from mesos_actor.actors.gateway_parts.voices import Voice
 from mesos_actor.actors.leader_search import LeaderSearch
-from mesos_actor.protocol.ids import Address, FrameworkId, Node, OperationId, Principal, Role, TaskId, local, node_of
+from mesos_actor.protocol.ids import (
+    Address,
+    AgentId,
+    FrameworkId,
+    Node,
+    OperationId,
+    Role,
+    TaskId,
+    local,
+    node_of,
+)
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
 from mesos_actor.protocol.messages.hosts import InverseOffers
@@ -44,7 +53,6 @@ from mesos_actor.protocol.messages.http import HttpGone
 from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
     AgentLost,
-    Decline,
     ExecutorLost,
     FromExecutor,
     Heartbeat,
@@ -60,7 +68,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from mesos_actor.protocol.messages.values import Filters, Offer, Status
+from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
@@ -81,19 +89,6 @@ RECONCILE_US = 5 * SECOND_US
 REFUSALS = {"unauthorized": "Changing framework's principal is not allowed.", "removed": "Framework has been removed"}
 """Mesos' texts for the leader's refusals. Clients compare them to decide whether to drop their stored id."""
 GATEWAY = local("gateway")
-
-
-class SubscribeRequest(NamedTuple):
-    """A validated SUBSCRIBE call, with its principal and the channel for its events."""
-
-    exchange: int
-    """Identifies the subscription within the gateway."""
-    call: Json
-    principal: Principal
-    voice: Voice
-    master: Json
-    """The mesos.v1.MasterInfo of this gateway."""
-    stream_id: str = ""
 
 
 class HttpFramework(Actor):
@@ -130,6 +125,8 @@ class HttpFramework(Actor):
         self.tearing_down = False
         """Whether the client has sent TEARDOWN, which is retried until a leader confirms it."""
         self.calls = Calls(self)
+        self.queue = OfferQueue(self, request.master, OfferConstraints(subscribe, self.info.roles))
+        self.agent_addresses: dict[AgentId, Address] = {}
 
     # -- the leader -------------------------------------------------------------------------------------------------
 
@@ -137,6 +134,8 @@ class HttpFramework(Actor):
         self.operation_id = OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
         self.started_us = ctx.now_us
         self._subscribe(ctx)
+        if self.framework_id:
+            self._drop_exclusions(ctx)
 
     def _subscribe(self, ctx: Context) -> None:
         """Send Subscribe, or the pending Teardown, to the candidate for leader."""
@@ -239,7 +238,7 @@ class HttpFramework(Actor):
         self.leader = Address("")
         self.attempt += 1
         self.tasks.doubt()
-        self._void(ctx, list(self.offers))
+        self._void(ctx, [*self.offers, *self.queue.waiting])
 
     def on_timer(self, ctx: Context, name: str) -> None:
         if name == "heartbeat":
@@ -248,6 +247,8 @@ class HttpFramework(Actor):
             self._check_leader(ctx)
             self.tasks.sweep()
             self._reconcile(ctx)
+        elif name == OFFERS_TIMER:
+            self.queue.deliver(ctx, self.has)
         elif name == "flush":
             self._flush(ctx)
         elif name == "repeat":
@@ -313,16 +314,23 @@ class HttpFramework(Actor):
     def on_call(self, ctx: Context, _sender: Address, message: FrameworkCall) -> None:
         self.calls.carry_out(ctx, message.call)
 
-    def change_info(self, ctx: Context, info: Json, suppressed: list[str]) -> None:
-        """Resubscribe with a changed FrameworkInfo."""
-        if problem := subscription_error(info, {"suppressed_roles": suppressed}):
+    def change_info(self, ctx: Context, info: Json, update: Json) -> None:
+        """Resubscribe with the FrameworkInfo, suppressed roles and offer constraints of an UPDATE_FRAMEWORK."""
+        if problem := subscription_error(info, update):
             ctx.log("http_framework_refused", framework=self.framework_id, reason="invalid", text=problem)
             return  # from a native driver, whose calls have no response
         self.has = capabilities_of(info)
         self.info = framework_info(info, self.request.principal)
-        self.suppressed = tuple(Role(role) for role in suppressed)
+        self.suppressed = tuple(Role(role) for role in update.get("suppressed_roles", ()))
         self._lose_leader(ctx)
         self._subscribe(ctx)
+        self._drop_exclusions(ctx)
+        self.queue.constraints = OfferConstraints(update, self.info.roles)
+
+    def _drop_exclusions(self, ctx: Context) -> None:
+        """Clear the filters with which agents were declined under earlier offer constraints."""
+        if self.queue.constraints.count and (wanted := sorted(set(self.info.roles) - set(self.suppressed))):
+            self.suppress(ctx, tuple(wanted), suppressed=False)
 
     def suppress(self, ctx: Context, roles: tuple[Role, ...], suppressed: bool) -> None:
         """Suppress or revive `roles` (empty: all), also with later leaders. A call with a foreign role is dropped."""
@@ -348,19 +356,9 @@ class HttpFramework(Actor):
 
     @handles(Offers, sender=Sender.ANYBODY)
     def on_offers(self, ctx: Context, sender: Address, message: Offers) -> None:
-        if sender != self.leader:
-            return
-        offers, master = [], self.request.master
-        for offer in message.offers:
-            # Without the master's domain, a scheduler could not tell which region is local.
-            domain = domain_field(offer.attributes) if "domain" in master else {}
-            if domain and not self.has.region_aware and is_remote(offer.attributes, master):
-                self.tell(ctx, Decline(self.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), REMOTE))
-            else:
-                self.offers[offer.offer_id] = offer
-                offers.append(offer_json(offer, self.framework_id, self.has) | domain)
-        if offers:
-            self.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
+        if sender == self.leader:
+            self.queue.waiting.update((offer.offer_id, offer) for offer in message.offers)
+            self.queue.deliver(ctx, self.has)
 
     @handles(InverseOffers, sender=Sender.ANYBODY)
     def on_inverse_offers(self, ctx: Context, sender: Address, message: InverseOffers) -> None:
@@ -373,6 +371,8 @@ class HttpFramework(Actor):
             self._void(ctx, message.offer_ids)
 
     def _void(self, ctx: Context, offer_ids: Sequence[str]) -> None:
+        for offer_id in offer_ids:
+            self.queue.waiting.pop(offer_id, None)
         known = [offer_id for offer_id in offer_ids if self.offers.pop(offer_id, None) is not None]
         if known and self.open:
             self.events(ctx, *({"type": "RESCIND", "rescind": {"offer_id": {"value": one}}} for one in known))
@@ -384,6 +384,8 @@ class HttpFramework(Actor):
         waiting = self.updates.get(status.task_id)
         if sender != self.leader:
             return
+        if message.agent_address:
+            self.agent_addresses[status.agent_id] = message.agent_address
         if not status.update_id:
             if not status.agent_id:
                 status = replace(status, agent_id=self.tasks.agent_of(status.task_id))
@@ -398,9 +400,11 @@ class HttpFramework(Actor):
             if self.deliveries.is_acknowledged(status.update_id):
                 self._acknowledge(ctx, status)
             return
+        starts = status.state is TaskState.RUNNING and (self.request.is_known or self.tasks.is_staging(status.task_id))
+        status = self.tasks.with_notice(status)
         self.tasks.update(status)
         waiting = self.updates.setdefault(status.task_id, deque())
-        if status.state is TaskState.RUNNING and not (waiting or status.executor_id or status.changed_check):
+        if starts and not (waiting or status.executor_id or status.changed_check):
             waiting.append(replace(status, state=TaskState.STARTING, message="", update_id=status.update_id + STARTING))
         waiting.append(status)
         if uuid_of(waiting[0].update_id) not in self.told:
@@ -427,7 +431,8 @@ class HttpFramework(Actor):
             ctx.set_timer("repeat", SECOND_US)
 
     def tell_status(self, ctx: Context, status: Status) -> None:
-        self.events(ctx, {"type": "UPDATE", "update": {"status": status_json(as_in_mesos(status), self.has)}})
+        found = add_address(status_json(as_in_mesos(status), self.has), self.agent_addresses.get(status.agent_id, ""))
+        self.events(ctx, {"type": "UPDATE", "update": {"status": found}})
 
     def acknowledged(self, ctx: Context, task_id: str, uuid: bytes) -> None:
         """Forward an acknowledgement and deliver the task's next update. An unknown uuid is ignored."""
@@ -461,6 +466,7 @@ class HttpFramework(Actor):
 
     @handles(AgentLost, sender=Sender.ANYBODY)
     def on_agent_lost(self, ctx: Context, sender: Address, message: AgentLost) -> None:
+        self.agent_addresses.pop(message.agent_id, None)
         self.events(ctx, {"type": "FAILURE", "failure": {"agent_id": {"value": message.agent_id}}})
 
     @handles(ExecutorLost, sender=Sender.ANYBODY)

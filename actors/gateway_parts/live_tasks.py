@@ -6,6 +6,8 @@ that launches, kills and the master's own updates may have been lost. An overloa
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.gateway_parts.translation import LOST_STATES
 from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
 from mesos_actor.protocol.messages.base import Message
@@ -25,6 +27,7 @@ class LiveTasks:
 
     def __init__(self) -> None:
         self._tasks: dict[TaskId, tuple[AgentId, TaskState]] = {}
+        self._notices: dict[TaskId, str] = {}
         self._kills: dict[TaskId, Kill] = {}
         #: Tasks for which the gateway's Reconcile is unanswered.
         self._unconfirmed: dict[TaskId, None] = {}
@@ -38,10 +41,21 @@ class LiveTasks:
         self.refused: set[str] = set()
         """The types of the messages for which the leader had no room since the last `retries`."""
 
-    def add(self, task_id: TaskId, agent_id: AgentId) -> None:
-        """Track a task that is being launched."""
+    def add(self, task_id: TaskId, agent_id: AgentId, notice: str = "") -> None:
+        """Track a task that is being launched. `notice` is a text for its first update."""
         if len(self._tasks) < MAX_TASKS and len(task_id) + len(agent_id) <= MAX_ID_CHARS:
             self._tasks.setdefault(task_id, (agent_id, TaskState.STAGING))
+            if notice:
+                self._notices[task_id] = notice
+
+    def with_notice(self, status: Status) -> Status:
+        """Return `status`, with the task's notice after its message if no earlier status has carried that."""
+        notice = self._notices.pop(status.task_id, "")
+        return replace(status, message=f"{status.message}\n{notice}".lstrip()) if notice else status
+
+    def is_staging(self, task_id: TaskId) -> bool:
+        """Return whether the task is tracked, and is not known to have started."""
+        return task_id in self._tasks and self._tasks[task_id][1] is TaskState.STAGING
 
     def agent_of(self, task_id: TaskId) -> AgentId:
         """Return the task's agent; empty if the task is not tracked."""
@@ -110,6 +124,7 @@ class LiveTasks:
         if state in TERMINAL or state is TaskState.UNKNOWN:
             self._tasks.pop(task_id, None)
             self._kills.pop(task_id, None)
+            self._notices.pop(task_id, None)
         elif task_id in self._tasks or len(self._tasks) < MAX_TASKS:
             self._tasks[task_id] = (status.agent_id, state)
         return True

@@ -125,6 +125,10 @@ class MirroredState:
             known.made.clear()
             known.described.clear()
 
+    def address_of(self, task: TaskRow) -> str:
+        """Return the address of the task's agent; empty if the agent is forgotten."""
+        return self.agents[task.agent_id].row.info.address if task.agent_id in self.agents else ""
+
     def put_framework(self, row: FrameworkRow) -> None:
         known = self.frameworks.get(row.framework_id)
         if known is None:

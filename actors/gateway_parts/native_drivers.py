@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.admission import Admission
 from mesos_actor.actors.gateway_parts.answers import answer
-from mesos_actor.actors.gateway_parts.http_framework import HttpFramework, SubscribeRequest
-from mesos_actor.actors.gateway_parts.subscription_rules import owner_of, subscription_error
+from mesos_actor.actors.gateway_parts.http_framework import HttpFramework
+from mesos_actor.actors.gateway_parts.subscription_rules import SubscribeRequest, owner_of, subscription_error
 from mesos_actor.actors.gateway_parts.translation import Json
 from mesos_actor.actors.gateway_parts.voices import LIBPROCESS, MAX_PORT, DriverMessages
 from mesos_actor.protocol.ids import Address

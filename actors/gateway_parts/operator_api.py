@@ -56,7 +56,7 @@ class OperatorApi:
             "GET_FLAGS": lambda request: {
                 "flags": [{"name": name, "value": value} for name, value in facts.flags(request).items()]
             },
-            "GET_LOGGING_LEVEL": lambda _request: {"level": 0},
+            "GET_LOGGING_LEVEL": lambda _request: {"level": facts.verbosity.level},
             "GET_MASTER": lambda request: facts.master_message(request.here),
             "GET_ROLES": lambda _request: roles_message(facts.state),
             "GET_WEIGHTS": lambda _request: weights_message(facts.state),
@@ -68,6 +68,7 @@ class OperatorApi:
         }
         self._do: dict[str, Do] = {
             "GET_METRICS": self._get_metrics,
+            "SET_LOGGING_LEVEL": facts.verbosity.on_call,
             "LIST_FILES": no_file,
             "READ_FILE": no_file,
             "SUBSCRIBE": self._subscribe,

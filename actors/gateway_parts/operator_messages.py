@@ -24,6 +24,7 @@ from mesos_actor.actors.gateway_parts.mirrored_words import (
     source_of,
     transitions,
 )
+from mesos_actor.actors.gateway_parts.network_infos import add_address
 from mesos_actor.actors.gateway_parts.translation import Json, attributes_json, labels_json, url_json
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.mesos.schema import Enum, definition
@@ -181,7 +182,7 @@ def executor_message(row: ExecutorRow) -> Json:
 # -- tasks ------------------------------------------------------------------------------------------------------------
 
 
-def task_message(row: TaskRow, history: Sequence[Transition] | None = None) -> Json:
+def task_message(row: TaskRow, agent_address: str, history: Sequence[Transition] | None = None) -> Json:
     """A mesos.v1.Task at the end of `history`; by default in its current state."""
     known = transitions(row.history if history is None else history)
     state = f"TASK_{row.state if history is None else history[-1][1]}"
@@ -196,7 +197,7 @@ def task_message(row: TaskRow, history: Sequence[Transition] | None = None) -> J
     if row.executor_id:
         found["executor_id"] = {"value": row.executor_id}
     if known:
-        found["statuses"] = [status_message(row, one) for one in known]
+        found["statuses"] = [status_message(row, agent_address, one) for one in known]
         found["status_update_state"] = f"TASK_{known[-1][1]}"
         if history is None and row.healthy is not None:
             found["statuses"][-1]["healthy"] = row.healthy
@@ -207,7 +208,7 @@ def task_message(row: TaskRow, history: Sequence[Transition] | None = None) -> J
     return found
 
 
-def status_message(row: TaskRow, transition: Transition) -> Json:
+def status_message(row: TaskRow, agent_address: str, transition: Transition) -> Json:
     """The mesos.v1.TaskStatus of a transition."""
     time_us, state, reason, message = transition
     found: Json = {
@@ -225,4 +226,4 @@ def status_message(row: TaskRow, transition: Transition) -> Json:
         found["executor_id"] = {"value": row.executor_id or row.task_id}
         if row.container_id:
             found["container_status"] = {"container_id": {"value": row.container_id}}
-    return found
+    return add_address(found, agent_address)

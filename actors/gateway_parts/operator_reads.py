@@ -32,7 +32,9 @@ class OperatorReads:
     def __init__(self, mirror: Mirror, writer: PartWriter) -> None:
         self._mirror = mirror
         self.writer = writer
-        self._tasks = KeptTexts(lambda row: writer.write("Task", task_message(row)), MAX_KEPT_BYTES)
+        self._tasks = KeptTexts(
+            lambda row: writer.write("Task", task_message(row, mirror.state.address_of(row))), MAX_KEPT_BYTES
+        )
         self.calls: dict[str, Callable[[Principal], bytes]] = {
             "GET_STATE": self.state,
             "GET_AGENTS": lambda _reader: self.agents(),

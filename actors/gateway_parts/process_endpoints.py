@@ -1,4 +1,4 @@
-"""The endpoints that masters and agents have in common: health, version, flags, metrics and the log level."""
+"""The endpoints that masters and agents have in common: health, version, flags and metrics."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from mesos_actor.actors.gateway_parts.metrics import Family, Metrics, exposition
 from mesos_actor.actors.gateway_parts.mirrored_words import MESOS_VERSION
 from mesos_actor.actors.gateway_parts.routes import Route, query_of
 from mesos_actor.actors.gateway_parts.translation import Json
+from mesos_actor.actors.gateway_parts.verbosity import DURATION
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.http import HttpRequest
 
@@ -23,7 +24,6 @@ VERSION: Json = {
     "build_user": "mesos-actor",
 }
 """The mesos.v1.VersionInfo. Clients select features by the version; the build time is not recorded."""
-DURATION = re.compile(r"(\d+(?:\.\d+)?)(ns|us|ms|secs|mins|hrs|days|weeks)")
 CALLBACK = re.compile(r"[\w.$\[\]]{0,100}")
 """Valid JSONP callbacks: a function name only, so that no code can be injected."""
 OPEN_METRICS = "application/openmetrics-text"
@@ -54,8 +54,8 @@ class ProcessEndpoints:
         self._prefix = prefix
         self._families = families
 
-    def routes(self, readonly: str, readwrite: str) -> dict[str, Route]:
-        """Return the routes by path, in these authentication realms."""
+    def routes(self, readonly: str) -> dict[str, Route]:
+        """Return the routes by path, with `readonly` as their authentication realm."""
         return {
             "/health": Route(lambda ctx, request: answer(ctx, request, 200, ""), realm=""),
             "/version": Route(self._version, realm="", of_master=False),
@@ -63,7 +63,6 @@ class ProcessEndpoints:
             "/metrics/snapshot": Route(self._snapshot, readonly, of_master=False),
             "/metrics": Route(self._metrics, readonly, of_master=False),
             "/system/stats.json": Route(self._system, readonly, of_master=False),
-            "/logging/toggle": Route(self._logging, readwrite, of_master=False),
         }
 
     def _version(self, ctx: Context, request: HttpRequest) -> None:
@@ -102,13 +101,3 @@ class ProcessEndpoints:
             answer_json(ctx, request, encode(found))
 
         self._measure(ctx, request.exchange, tell)
-
-    def _logging(self, ctx: Context, request: HttpRequest) -> None:
-        """Report the log level, which cannot be changed at run time."""
-        query = query_of(request)
-        if "level" not in query:
-            answer(ctx, request, 200, "0\n")
-        elif "duration" not in query:
-            raise CallError(400, "Expecting 'duration=value' in query.\n")
-        else:
-            raise CallError(501, "501 Not Implemented. The level of the log cannot be changed\n")

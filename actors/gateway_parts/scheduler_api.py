@@ -11,8 +11,14 @@ from typing import NamedTuple
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.admission import Admission
 from mesos_actor.actors.gateway_parts.answers import HTTP, READERS, accepted_kind, answer, check_post
-from mesos_actor.actors.gateway_parts.http_framework import HttpFramework, SubscribeRequest
-from mesos_actor.actors.gateway_parts.subscription_rules import check_owner, owner_of, subscription_error, update_error
+from mesos_actor.actors.gateway_parts.http_framework import HttpFramework
+from mesos_actor.actors.gateway_parts.subscription_rules import (
+    SubscribeRequest,
+    check_owner,
+    owner_of,
+    subscription_error,
+    update_error,
+)
 from mesos_actor.actors.gateway_parts.translation import Json, shown_uuid
 from mesos_actor.actors.gateway_parts.voices import EventStream
 from mesos_actor.protocol.ids import Address, FrameworkId, Principal
@@ -99,7 +105,8 @@ class SchedulerApi:
             voice.begin(ctx)
             voice.say(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
             return
-        wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), stream_id)
+        is_known = not here or here in self._open or here in self._away
+        wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), stream_id, is_known)
         name = f"{MAILBOX}{request.exchange}"
         self._admission.charge(ctx, request)
         self._admission.subscribe(Address(f"/{name}"), request.principal)

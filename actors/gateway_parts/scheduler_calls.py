@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from mesos_actor.actors.actor import Context
+from mesos_actor.actors.gateway_parts.container_translation import ignored_fields
 from mesos_actor.actors.gateway_parts.inverse_offers import InverseOfferBook
 from mesos_actor.actors.gateway_parts.live_tasks import LiveTasks
 from mesos_actor.actors.gateway_parts.task_groups import group_of, offered_task
@@ -46,7 +47,7 @@ class Speaker(Protocol):
     def greet(self, ctx: Context) -> None: ...
     def suppress(self, ctx: Context, roles: tuple[Role, ...], suppressed: bool) -> None: ...
     def tear_down(self, ctx: Context) -> None: ...
-    def change_info(self, ctx: Context, info: Json, suppressed: list[str]) -> None: ...
+    def change_info(self, ctx: Context, info: Json, update: Json) -> None: ...
 
 
 class Calls:
@@ -102,7 +103,7 @@ class Calls:
                     task = self._task(ctx, info, known, operation)
                     if task is not None:
                         tasks.append(task)
-                        self.speaker.tasks.add(task.task_id, AgentId(info["agent_id"]["value"]))
+                        self._track(ctx, info)
             elif kind == "LAUNCH_GROUP" and "launch_group" in operation:
                 groups += self._group(ctx, operation["launch_group"], known, len(groups))
             elif "id" in operation:
@@ -130,8 +131,15 @@ class Calls:
                 self._refuse(ctx, info, str(error), Reason.TASK_GROUP_INVALID)
             return []
         for info in infos:
-            self.speaker.tasks.add(TaskId(info["task_id"]["value"]), AgentId(info["agent_id"]["value"]))
+            self._track(ctx, info)
         return [launch]
+
+    def _track(self, ctx: Context, info: Json) -> None:
+        notice = ""
+        if fields := ignored_fields(info):
+            ctx.warn("task_fields_ignored", framework=self.speaker.framework_id, fields=fields)
+            notice = f"Ignored, because this cluster does not support them: {fields}"
+        self.speaker.tasks.add(TaskId(info["task_id"]["value"]), AgentId(info["agent_id"]["value"]), notice)
 
     def _task(self, ctx: Context, info: Json, offer: Offer | None, operation: Json) -> Task | None:
         """Convert a TaskInfo. If it is invalid, send TASK_ERROR and return None."""
@@ -220,7 +228,7 @@ class Calls:
         self.speaker.tear_down(ctx)
 
     def _update_framework(self, ctx: Context, call: Json) -> None:
-        self.speaker.change_info(ctx, call["framework_info"], call.get("suppressed_roles", []))
+        self.speaker.change_info(ctx, call["framework_info"], call)
 
 
 def _filters(call: Json) -> Filters:

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
+from typing import NamedTuple
 
+from mesos_actor.actors.gateway_parts.offer_constraints import OfferConstraints
 from mesos_actor.actors.gateway_parts.translation import Json, capabilities_of, framework_info
+from mesos_actor.actors.gateway_parts.voices import Voice
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Principal, id_error, role_error
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.bounds import MAX_FEW
@@ -13,6 +17,21 @@ from mesos_actor.protocol.validation.rules import framework_error
 
 MAX_FAILOVER_TIMEOUT_S = 1e9
 """The longest failover timeout, about 32 years (Mesos: 292 years, 64 bits of nanoseconds)."""
+
+
+class SubscribeRequest(NamedTuple):
+    """A validated SUBSCRIBE call, with its principal and the channel for its events."""
+
+    exchange: int
+    """Identifies the subscription within the gateway."""
+    call: Json
+    principal: Principal
+    voice: Voice
+    master: Json
+    """The mesos.v1.MasterInfo of this gateway."""
+    stream_id: str = ""
+    is_known: bool = False
+    """Whether the framework is new or was served by this gateway. If not, its earlier tasks get no TASK_STARTING."""
 
 
 def check_owner(owner: Principal, principal: Principal, prefix: str = "") -> None:
@@ -54,6 +73,10 @@ def subscription_error(info: Json, subscribe: Json) -> str:
     framework_id = info.get("id", {}).get("value", "")
     if framework_id and id_error(framework_id):
         return f"'{framework_id}' contains invalid characters"
+    try:
+        OfferConstraints(subscribe, roles)
+    except InvalidInput as error:
+        return f"Offer constraints are not valid: {error}"
     return framework_error(framework_info(info, ""), (), Principal("")) or ""
 
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from mesos_actor.actors.gateway_parts.container_translation import bridge_of, port_mappings_of
 from mesos_actor.actors.gateway_parts.translation import Json, resources_of, task_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_error
-from mesos_actor.protocol.messages.values import ContainerSpec, Launch, Offer, PortMapping, Task
-from mesos_actor.protocol.validation.network import BRIDGE, MAX_PORTS
+from mesos_actor.protocol.messages.values import ContainerSpec, Launch, Offer, Task
+from mesos_actor.protocol.validation.network import BRIDGE
 from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, TOO_LARGE, sharing_error
-
-BRIDGE_NAMES = (BRIDGE, "mesos-bridge")
-"""The names of networks that stand for the agent's bridge."""
 
 
 def group_of(operation: Json, framework_id: str, offer: Offer | None, name: str) -> Launch:
@@ -40,14 +38,11 @@ def group_of(operation: Json, framework_id: str, offer: Offer | None, name: str)
 def _on_network_of(executor: Json, tasks: list[Task]) -> list[Task]:
     """Put the tasks on the executor's network. The first task holds the executor's ports, and each port is published
     by the task that holds it. Raises InvalidInput."""
-    networks = [one for one in executor.get("container", {}).get("network_infos", ()) if "name" in one]
-    if not networks or not tasks:
+    network = bridge_of(executor.get("container", {}))
+    if network is None or not tasks:
         return tasks
     ports = resources_of(one for one in executor.get("resources", ()) if one["name"] == "ports")
-    mappings = networks[0].get("port_mappings", ())
-    if len(mappings) > MAX_PORTS:
-        raise InvalidInput(f"The network has {len(mappings)} 'port_mappings'; at most {MAX_PORTS} are accepted")
-    left = [PortMapping(one["host_port"], one["container_port"], one.get("protocol", "tcp")) for one in mappings]
+    left = list(port_mappings_of(network))
     bridged = []
     for task in (replace(tasks[0], resources=tasks[0].resources + ports), *tasks[1:]):
         if task.command is None:
@@ -82,9 +77,6 @@ def _executor_error(executor: Json, framework_id: str) -> str:
     if executor.get("type") != "DEFAULT" or "command" in executor:
         return "Task groups run only with the default executor: set 'ExecutorInfo.type' to DEFAULT, without a command"
     container = executor.get("container", {})
-    names = [one["name"] for one in container.get("network_infos", ()) if "name" in one]
-    if names and (len(names) > 1 or names[0] not in BRIDGE_NAMES):
-        return f"Network '{names[-1]:.100}' of 'network_infos' is not supported: name only 'mesos-bridge'"
     if shared := [field for field, value in container.items() if value and field not in ("type", "network_infos")]:
         return f"'ExecutorInfo.container.{shared[0]}' is not supported: set it on each task"
     if any("disk" in resource for resource in executor.get("resources", ())):

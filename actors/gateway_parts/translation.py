@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesos_actor.actors.gateway_parts.check_translation import CHECK_REASONS, check_of, check_status_json
+from mesos_actor.actors.gateway_parts.container_translation import in_container
 from mesos_actor.actors.gateway_parts.discovery import discovery_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
@@ -21,18 +22,14 @@ from mesos_actor.protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     UNLIMITED,
     Command,
-    ContainerSpec,
     ExecutorInfo,
     FrameworkInfo,
-    GroupVolume,
     Offer,
-    PortMapping,
     Status,
     Task,
     TaskLimits,
     Unavailability,
     Uri,
-    Volume,
 )
 from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.resources.bundle import MILLI, Attributes, Resources
@@ -268,6 +265,9 @@ def executor_of(info: Json) -> ExecutorInfo:
         resources=resources_of(info.get("resources", ())),
         shutdown_grace_ms=duration_ms(info["shutdown_grace_period"]) if "shutdown_grace_period" in info else 5_000,
         data=info.get("data", b""),
+        name=info.get("name", ""),
+        source=info.get("source", ""),
+        labels=labels_of(info),
     )
 
 
@@ -277,26 +277,18 @@ def command_of(info: Json, container: Json | None) -> Command:
     value, arguments = info.get("value"), info.get("arguments", [])
     if shell and value is None:
         raise InvalidInput("Shell command is not specified")
-    # Mesos' `arguments` include argv[0]; this cluster always uses the program's path for it.
-    argv = (info["value"],) if shell else ((value, *arguments[1:]) if value is not None else tuple(arguments))
+    # Except with Docker, Mesos' `arguments` include argv[0]; this cluster always uses the program's path for it.
+    first = 0 if container is not None and container.get("type") == "DOCKER" else 1
+    argv = (info["value"],) if shell else ((value, *arguments[first:]) if value is not None else tuple(arguments))
     variables = {one["name"]: one.get("value", "") for one in info.get("environment", {}).get("variables", ())}
-    return Command(
+    command = Command(
         argv=argv,
         shell=shell,
         env=variables,
         uris=tuple(uri_of(one) for one in info.get("uris", ())),
         user=info.get("user", ""),
-        container=None if container is None else container_of(container),
-        terminal=container is not None and "tty_info" in container and container.get("type") != "DOCKER",
-        group_volumes=tuple(filter(None, map(_group_volume_of, (container or {}).get("volumes", ())))),
     )
-
-
-def _group_volume_of(info: Json) -> GroupVolume | None:
-    source = info.get("source", {}).get("sandbox_path", {})
-    if source.get("type") != "PARENT":
-        return None
-    return GroupVolume(source["path"], info["container_path"], info.get("mode") == "RO")
+    return command if container is None else in_container(command, container)
 
 
 def uri_of(info: Json) -> Uri:
@@ -306,41 +298,6 @@ def uri_of(info: Json) -> Uri:
         executable=info.get("executable", False),
         cache=info.get("cache", False),
         auto_extract=info.get("extract", True) and not info.get("executable", False),
-    )
-
-
-def volume_of(info: Json) -> Volume:
-    """Convert a mesos.v1.Volume. Raises InvalidInput."""
-    target, read_only, source = info["container_path"], info.get("mode") == "RO", info.get("source", {})
-    if "host_path" in info:
-        return Volume(info["host_path"], target, read_only)
-    if (named := source.get("docker_volume")) is None:
-        raise InvalidInput(f"Volume at '{target}' needs a 'host_path' or a PARENT sandbox path or a 'docker_volume'")
-    if named.get("driver_options", {}).get("parameter"):
-        raise InvalidInput(f"Volume at '{target}' has 'driver_options'; give them to `docker volume create` instead")
-    return Volume("", target, read_only, name=named["name"], driver=named.get("driver", ""))
-
-
-def container_of(info: Json) -> ContainerSpec | None:
-    """Convert a mesos.v1.ContainerInfo; None if it has neither image nor volumes. Raises InvalidInput."""
-    docker = info.get("type") == "DOCKER"
-    own = info.get("docker", {}) if docker else info.get("mesos", {}).get("image", {}).get("docker", {})
-    image = own.get("image" if docker else "name", "")
-    volumes = [volume_of(one) for one in info.get("volumes", ()) if _group_volume_of(one) is None]
-    if not (image or volumes):
-        return None
-    bridge = own.get("network") == "BRIDGE"
-    ports = tuple(
-        PortMapping(one["host_port"], one["container_port"], one.get("protocol", "tcp"))
-        for one in own.get("port_mappings", ())
-    )
-    return ContainerSpec(
-        image=image,
-        type="docker" if docker else "",
-        volumes=tuple(volumes),
-        network="bridge" if bridge else "host",
-        ports=ports if bridge else (),
-        pull="always" if own.get("force_pull_image") else "missing",
     )
 
 

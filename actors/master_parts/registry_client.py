@@ -56,6 +56,8 @@ class RegistryClient:
         self.replies = tables.replies
         self.pending = Pending(tables.settings.max_pending_operations, tables.settings.proposal_deadline_ms * 1_000)
         self.commit_times_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
+        self.size_bytes = 0
+        """The registry's size at this term's latest commit; 0 before the first."""
         self.proposals = 0
         """The number of proposals so far, used in their ids."""
         self.steps: Composition
@@ -94,6 +96,7 @@ class RegistryClient:
 
     @handles(Committed, sender=Sender.PORT)
     def on_committed(self, ctx: Context, _sender: Address, message: Committed) -> None:
+        self.size_bytes = message.registry_bytes
         for key in message.removed:
             record_class, name = read_key(key)
             if record_class is AgentRecord:

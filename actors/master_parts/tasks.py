@@ -33,6 +33,7 @@ class Tasks:
         self.journal = tables.journal
         self.sessions = sessions
         self.offers = offers
+        self.valid = tables.valid
 
     @handles(Update, sender=Sender.AGENT)
     def on_update(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
@@ -52,6 +53,7 @@ class Tasks:
             if task.agent_id != agent.agent_id:
                 self._silence(ctx, agent, message)
                 return
+            self.valid[Update] += 1
             status = task.with_killer(status)
             latest = _REPORTED.get(message.latest_state, status.state)
             newest = task.history[-1]
@@ -85,6 +87,7 @@ class Tasks:
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None or not agent.connected:
             return  # the agent repeats the update when it is back
+        self.valid[Acknowledge] += 1
         ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, message.task_id, message.update_id))
         task = framework.tasks.get(message.task_id)
         if task is not None and task.agent_id == message.agent_id:
@@ -94,6 +97,7 @@ class Tasks:
     def on_to_executor(self, ctx: Context, _framework: FrameworkEntry, message: ToExecutor) -> None:
         agent = self.cluster.agents.get(message.agent_id)
         if agent is not None and agent.connected:
+            self.valid[ToExecutor] += 1
             ctx.send(agent.address, message)
 
     @handles(StopExecutor, sender=Sender.FRAMEWORK)
@@ -106,6 +110,7 @@ class Tasks:
     def on_from_executor(self, ctx: Context, _agent: AgentEntry, message: FromExecutor) -> None:
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is not None and framework.connected:
+            self.valid[FromExecutor] += 1
             ctx.send(framework.address, message)
 
     @handles(ExecutorLost, sender=Sender.AGENT)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.master_parts.registry_client import RegistryClient
 from mesos_actor.actors.master_parts.term_tables import TermTables
-from mesos_actor.actors.metric_names import MESSAGE_METRICS
+from mesos_actor.actors.metric_names import MESSAGE_METRICS, RELAY_METRICS
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.watching import MeasureTerm, TermMeasured
@@ -25,12 +25,18 @@ class TermMetrics:
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         self._allocator = tables.allocator
         self._registry = registry
+        self._valid = tables.valid
         self.received: defaultdict[type[Message], int] = defaultdict(int)
         """The number of messages of each type, including refused ones."""
 
     @handles(MeasureTerm, sender=Sender.KEY_HOLDER)
     def on_measure(self, ctx: Context, sender: Address, message: MeasureTerm) -> None:
         found = {f"master/messages_{name}": float(self.received[kind]) for name, kind in MESSAGE_METRICS.items()}
+        for name, kind in RELAY_METRICS.items():
+            found[f"master/valid_{name}"] = float(self._valid[kind])
+            found[f"master/invalid_{name}"] = float(self.received[kind] - self._valid[kind])
+        if self._registry.size_bytes:
+            found["registrar/registry_size_bytes"] = float(self._registry.size_bytes)
         found["registrar/queued_operations"] = float(len(self._registry.pending))
         found["registrar/log/recovered"] = 1.0  # a term begins only with a recovered log
         found |= timer_metrics("registrar/state_store_ms", self._registry.commit_times_ms)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+
 from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
 from mesos_actor.actors.master_parts.change_log import ChangeLog
@@ -14,6 +16,7 @@ from mesos_actor.actors.master_parts.replies import Replies
 from mesos_actor.actors.master_parts.term_facts import TermFacts
 from mesos_actor.actors.master_parts.timers import Timers
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.messages.base import Message
 
 
 class TermTables:
@@ -25,6 +28,8 @@ class TermTables:
         self.allocator = allocator
         self.replies = replies
         self.timers = Timers()
+        self.valid: defaultdict[type[Message], int] = defaultdict(int)
+        """The numbers of accepted messages of the types in RELAY_METRICS."""
         self.changes = ChangeLog()
         self.cluster = ClusterState(settings, allocator, self.changes)
         self.outstanding = OfferTable(settings.offer_timeout_ms * 1_000, term.master_id, self.changes)

@@ -325,6 +325,8 @@ class Committed(Message, frozen=True):
     index: int
     records: ClusterRecords = ()
     removed: tuple[str, ...] = ()
+    registry_bytes: int = 0
+    """The size of all records."""
 
 
 class ProposalRefused(Message, frozen=True):

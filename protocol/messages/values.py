@@ -190,6 +190,10 @@ class ExecutorInfo(Value, frozen=True):
     """Opaque to us; given to the executor when it registers."""
     limits: TaskLimits = NO_LIMITS
     """The executor's own limits. Its container gets the sum of these and its tasks' limits."""
+    name: str = ""
+    source: str = ""
+    labels: Variables = {}
+    """Like `name` and `source`, only passed on to the executor."""
 
 
 class Task(Value, frozen=True):

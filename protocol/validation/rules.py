@@ -133,6 +133,8 @@ def executor_error(executor: ExecutorInfo) -> str | None:
     """Why this executor cannot run on any agent."""
     if problem := running_executor_error(executor):
         return problem
+    if len(executor.name) + len(executor.source) + _bytes_of(executor.labels) > MAX_LABELS_BYTES:
+        return f"ExecutorInfo's 'name', 'source' and 'labels' exceed {MAX_LABELS_BYTES} bytes together; use 'data'"
     if executor.command.group_volumes:
         return "Executor's command has 'group_volumes', which are for the tasks of a group; leave them out"
     if problem := limits_error(executor.limits, executor.resources):

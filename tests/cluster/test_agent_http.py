@@ -23,17 +23,15 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.agent_api.executor_api import NOT_IDENTIFIED
+from mesos_actor.apps.gateway.credentials import create_secret
 from mesos_actor.protocol.mesos.codec import records
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 
 JSON = {"Content-Type": "application/json"}
 DIFFERENCES = {
     r"^/(help|__processes__|profiler/start|containerizer/debug) .*: answer": "Internals of libprocess and Mesos",
-    r"(logging/toggle.*duration|SET_LOGGING_LEVEL.*duration).*: answer": "The log level cannot be changed",
     r"PRUNE_IMAGES.*: answer": "Images are collected automatically",
     r"git_(sha|tag)": "This program does not know its commit",
-    r"^event: .*executor(_info)?\.(name|source)$": "An executor's name and source are not kept",
-    r"network_infos$": "Statuses do not carry the container's addresses",
     r"_full\.r\d+\.reservation(s\.principal)?$": "Reservations are static, so they have no principal",
     r"mesos/(container_destroy|provisioner/remove_container)_errors$": "Failed cleanups are only logged",
 }
@@ -56,6 +54,7 @@ class Host:
         resources = [{"name": name, "type": "SCALAR", "scalar": {"value": n}} for name, n in (("cpus", 1), ("mem", 99))]
         command = {"value": "env; exec sleep 1000"}
         executor = {"executor_id": {"value": "ex1"}, "command": command, "resources": resources, "data": "aGk="}
+        executor |= {"name": "n", "source": "s"}
         task = {"name": "e1", "task_id": {"value": "e1"}, "agent_id": offer["agent_id"], "resources": resources}
         task |= {"executor": executor, "data": "aGk=", "labels": {"labels": [{"key": "a", "value": "b"}]}}
         other = {name: task[name] for name in ("name", "agent_id", "resources")} | {"task_id": {"value": "t"}}
@@ -108,7 +107,8 @@ def missing(theirs: Any, ours: Any, where: str = "") -> Iterator[str]:
         yield from missing(theirs[0], next(iter(ours), None), where)
 
 
-def test_the_answers_are_those_of_mesos(host: Host) -> None:
+def test_the_answers_are_those_of_mesos(host: Host, cluster_keys: Path) -> None:
+    operator = {"Authorization": f"Bearer {create_secret(cluster_keys / 'authorized', 'cluster')}"}
     ids = {name: host.env[f"MESOS_{name}_ID"] for name in ("FRAMEWORK", "AGENT", "CONTAINER")}
     lines = Template(Path(__file__).with_name("agent_captures.jsonl").read_text()).substitute(ids, SANDBOX=host.sandbox)
     token = {"Authorization": f"Bearer {host.env['MESOS_EXECUTOR_AUTHENTICATION_TOKEN']}"}
@@ -119,6 +119,7 @@ def test_the_answers_are_those_of_mesos(host: Host) -> None:
             found += (f"event: {field}" for field in missing(one["event"], next(events)))
             continue
         headers = one["headers"] | (token if one["path"] == "/api/v1/executor" else {})
+        headers |= operator if "duration" in one["path"] + one["body"] else {}
         response = host.ask(one["path"], one["body"], headers, method=one["method"])
         if "stream" in one:
             events = records_of(response)

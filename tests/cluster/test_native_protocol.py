@@ -130,6 +130,8 @@ def test_shutdown_ends_an_executor(driver: Peer, secret: str, is_group: bool, ex
             assert state in ("TASK_STARTING", "TASK_RUNNING", "TASK_KILLED"), status
             call("ACKNOWLEDGE", **{name: status[name] for name in ("agent_id", "task_id", "uuid")})
             if state == "TASK_RUNNING":
+                (network,) = status["container_status"]["network_infos"]
+                assert network["ip_addresses"][0]["ip_address"] == offer["url"]["address"]["ip"]
                 call("SHUTDOWN", agent_id=offer["agent_id"], executor_id=executor["executor_id"])
 
     assert exited == ("e", exit_status << 8)

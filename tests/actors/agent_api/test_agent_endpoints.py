@@ -187,3 +187,8 @@ def test_no_request_crashes_the_agent_or_goes_unanswered(rng: random.Random, tex
         assert exchange.status or call["type"].startswith("WAIT_")
     scene.sim.check()
     assert scene.containers["t"] in scene.agent.running()
+
+
+def test_resource_providers_are_off() -> None:
+    answer = Scene(sleeper("t")).call("REMOVE_RESOURCE_PROVIDER_CONFIG", "cluster", type="t", name="n")
+    assert (answer.status, answer.body) == (500, b"Missing required flag --resource_provider_config_dir")

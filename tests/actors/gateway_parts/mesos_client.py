@@ -29,13 +29,14 @@ class Client:
         self.principal = "alice"
         self.info: Json = {"user": "root", "name": "n"}
         self.acknowledges = True
+        self.constraints: Json = {}
         self.seen: list[Json] = []
         self.offer: Json = {}
         self.stream = Exchange(0)
 
     def subscribe(self, *capabilities: str, suppressed: tuple[str, ...] = (), **info: Any) -> Client:
         self.info |= info | ({"capabilities": [{"type": one} for one in capabilities]} if capabilities else {})
-        payload = {"framework_info": self.info, "suppressed_roles": suppressed}
+        payload = {"framework_info": self.info, "suppressed_roles": suppressed, "offer_constraints": self.constraints}
         call = {"type": "SUBSCRIBE", "framework_id": self.info.get("id"), "subscribe": payload}
         self.stream = self.gateway.call(call, self.principal)
         return self._answered(self.stream)

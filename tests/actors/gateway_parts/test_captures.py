@@ -41,11 +41,14 @@ KEYED = (
 DIFFERENCES = (
     ("QUOTA|/quota", "", "There is no quota yet"),
     ("", "^(config|cpus|info): none", "These are parts of a quota"),
-    ("logging/toggle.*duration|SET_LOGGING", "", "The level of the log cannot be changed"),
     ("version.jsonp", "^text", "It was built another day"),
     ("", "git_(sha|tag)", "This program does not know its commit"),
     ("", "reservation", "Resources are reserved by the agent's settings only"),
-    ("", "^container_status: .*(executor_pid|network_infos)|^network_info|^ip_address", "Masters are not told these"),
+    (
+        "",
+        "^container_status: .*(executor_pid|network_infos)|^network_info|^ip_address",
+        "Masters know no pids, and these agents have no IP address",
+    ),
 )
 """`(request, what, reason)`: the first two are regular expressions, and a row without `what` is for all of it."""
 

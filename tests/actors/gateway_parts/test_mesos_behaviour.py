@@ -395,3 +395,13 @@ def test_recorded_calls_get_the_recorded_responses() -> None:
         client.sim.run(0.1)
 
         assert (answer.status, answer.body.decode()) == (call["status"], call["text"]), row
+
+
+def test_a_running_task_does_not_start_again_after_the_gateway_has_restarted() -> None:
+    client = new(failover_timeout=100).having(acknowledges=False).launch()
+    (starting,) = (one for one in client.seen if one["type"] == "UPDATE")
+    client.call("ACKNOWLEDGE", **{name: starting[name] for name in ("agent_id", "task_id", "uuid")})
+    assert states(client) == "RUNNING"
+    client.gateway.host.crash()
+    client.gateway.host.start()
+    assert states(client.having(acknowledges=True).wait(3).subscribe().wait(30)) == "RUNNING"

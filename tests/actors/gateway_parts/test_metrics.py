@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Any
 
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.gateway_cluster import Cluster
+from tests.actors.gateway_parts.mesos_client import Client
 
 
 def snapshot(cluster: Cluster) -> Any:
@@ -76,3 +78,13 @@ def test_a_silent_leader_delays_the_other_metrics_by_a_second() -> None:
 
     (response,) = map(repr, cluster.to_http)
     assert ("master/cpus_total" in response, "master/messages_" in response) == (True, False)
+
+
+def test_relayed_messages_count_as_valid_or_invalid_and_the_registry_has_a_size() -> None:
+    client = Client().subscribe().launch().call("MESSAGE", agent_id={"value": "x"}, executor_id={"value": "x"}, data="")
+    metrics = json.loads(client.operate("GET_METRICS").seen[0]["text"])["get_metrics"]["metrics"]
+    found = {one["name"].partition("/")[2]: one["value"] for one in metrics if one["value"]}
+
+    counted = {"invalid_framework_to_executor_messages", "valid_status_update_acknowledgements", "valid_status_updates"}
+    assert {name for name in found if "valid_" in name} == counted
+    assert found["registry_size_bytes"] > 100

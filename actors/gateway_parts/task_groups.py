@@ -17,6 +17,7 @@ def group_of(operation: Json, framework_id: str, offer: Offer | None, name: str)
     """Convert an Offer.Operation.LaunchGroup to the group `name`. Raises InvalidInput if any part cannot run."""
     if problem := _executor_error(operation["executor"], framework_id):
         raise InvalidInput(problem)
+    network = bridge_of(operation["executor"].get("container", {}))
     infos = operation["task_group"].get("tasks", ())
     if len(infos) > MAX_GROUP_TASKS:
         raise InvalidInput(TOO_LARGE)
@@ -32,13 +33,12 @@ def group_of(operation: Json, framework_id: str, offer: Offer | None, name: str)
     commands = [task.command for task in tasks if task.command is not None]
     if commands and (unshared := sharing_error(commands)):
         raise InvalidInput(unshared)
-    return Launch(tuple(_on_network_of(operation["executor"], tasks)))
+    return Launch(tuple(_on_network_of(operation["executor"], network, tasks)))
 
 
-def _on_network_of(executor: Json, tasks: list[Task]) -> list[Task]:
+def _on_network_of(executor: Json, network: Json | None, tasks: list[Task]) -> list[Task]:
     """Put the tasks on the executor's network. The first task holds the executor's ports, and each port is published
     by the task that holds it. Raises InvalidInput."""
-    network = bridge_of(executor.get("container", {}))
     if network is None or not tasks:
         return tasks
     ports = resources_of(one for one in executor.get("resources", ()) if one["name"] == "ports")

@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.admission import Admission
 from mesos_actor.actors.gateway_parts.answers import answer
-from mesos_actor.actors.gateway_parts.http_framework import HttpFramework, SubscribeRequest
-from mesos_actor.actors.gateway_parts.subscription_rules import owner_of, subscription_error
+from mesos_actor.actors.gateway_parts.http_framework import HttpFramework
+from mesos_actor.actors.gateway_parts.subscription_rules import SubscribeRequest, owner_of, subscription_error
 from mesos_actor.actors.gateway_parts.translation import Json
 from mesos_actor.actors.gateway_parts.voices import LIBPROCESS, MAX_PORT, DriverMessages
 from mesos_actor.protocol.ids import Address
@@ -83,8 +83,8 @@ class NativeDrivers:
 
     def on_peer_gone(self, ctx: Context, gone: PeerGone) -> None:
         """Disconnect the framework of a driver whose connection has closed."""
-        mailbox = self._mailboxes.pop(gone.peer, None)
-        if mailbox is not None:
+        mailbox = self._mailboxes.get(gone.peer) if gone.principal else self._mailboxes.pop(gone.peer, None)
+        if mailbox is not None and gone.principal in ("", self._admission.subscribers.get(mailbox)):
             ctx.send(mailbox, HttpGone(0))
 
     def forget(self, ctx: Context, mailbox: Address) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hmac
+import json
 import sys
 from collections.abc import Iterator
 from http.client import HTTPConnection
@@ -82,6 +83,22 @@ def test_a_proof_holds_for_one_connection_and_one_secret(driver: Peer, secret: s
         assert driver.post("Call", call) == 401
 
 
+def test_a_revoked_secret_ends_the_subscription(master: str, driver: Peer, secret: str, cluster_keys: Path) -> None:
+    headers = {"Authorization": f"Bearer {create_secret(cluster_keys / 'authorized', 'viewer')}"}
+    authenticate(driver, "marathon", secret)
+    driver.post("Call", SUBSCRIBE)
+    framework_id = driver.expect("FrameworkRegistered")["framework_id"]["value"]
+    (cluster_keys / "authorized" / "marathon.sasl").unlink()
+
+    def is_removed() -> bool:
+        with contextlib.closing(HTTPConnection(master, timeout=LIMIT_S)) as connection:
+            connection.request("GET", f"/frameworks?framework_id={framework_id}", headers=headers)
+            response = connection.getresponse()
+            return response.status == 200 and bool(json.load(response)["completed_frameworks"])
+
+    until(is_removed, "the framework is removed")
+
+
 @pytest.mark.parametrize(("is_group", "exit_status"), [(False, libprocess_peer.EXIT_STATUS), (True, 0)])
 def test_shutdown_ends_an_executor(driver: Peer, secret: str, is_group: bool, exit_status: int) -> None:
     authenticate(driver, "marathon", secret)
@@ -113,6 +130,8 @@ def test_shutdown_ends_an_executor(driver: Peer, secret: str, is_group: bool, ex
             assert state in ("TASK_STARTING", "TASK_RUNNING", "TASK_KILLED"), status
             call("ACKNOWLEDGE", **{name: status[name] for name in ("agent_id", "task_id", "uuid")})
             if state == "TASK_RUNNING":
+                (network,) = status["container_status"]["network_infos"]
+                assert network["ip_addresses"][0]["ip_address"] == offer["url"]["address"]["ip"]
                 call("SHUTDOWN", agent_id=offer["agent_id"], executor_id=executor["executor_id"])
 
     assert exited == ("e", exit_status << 8)

@@ -190,6 +190,10 @@ class ExecutorInfo(Value, frozen=True):
     """Opaque to us; given to the executor when it registers."""
     limits: TaskLimits = NO_LIMITS
     """The executor's own limits. Its container gets the sum of these and its tasks' limits."""
+    name: str = ""
+    source: str = ""
+    labels: Variables = {}
+    """Like `name` and `source`, only passed on to the executor."""
 
 
 class Task(Value, frozen=True):
@@ -274,6 +278,8 @@ class Offer(Value, frozen=True):
     """The agent's HTTP port; 0: none."""
     unavailability: Unavailability | None = None
     """The agent's planned maintenance."""
+    contended_agents: int = 0
+    """How many agents are on offer only to other frameworks, and may follow soon. Set in the first offer only."""
 
 
 class Launch(Value, frozen=True):

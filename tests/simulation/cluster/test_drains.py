@@ -16,10 +16,18 @@ from mesos_actor.actors.schedulers.service_drain import MovableService
 from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Query, QueryResult
-from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
+from mesos_actor.protocol.messages.hosts import (
+    ChangeMaintenance,
+    CordonAgent,
+    Drain,
+    MachineId,
+    MaintenanceWindow,
+    UncordonAgent,
+)
 from mesos_actor.protocol.messages.registry import AppendEvents, Propose
+from mesos_actor.protocol.messages.values import Unavailability
 from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from mesos_actor.testing import InvariantViolation, Plan, SimCluster, cluster
 
 
 def start(agents: int = 2, **more: Any) -> SimCluster:
@@ -121,6 +129,26 @@ def test_without_room_a_drain_stops_at_the_minimum(fields: Any, how: Any, left: 
     sim.add_agent()
     assert (fewest(sim, 60), load(sim)) == (left, [0, 4, 4])
     sim.check()
+
+
+@pytest.mark.parametrize("nth", range(3))
+@pytest.mark.parametrize("link", [("operator", "master"), ("master", "operator")])
+def test_an_order_takes_effect_once_if_it_or_its_reply_is_lost(link: tuple[str, str], nth: int) -> None:
+    sim = start(plan=Plan({(*link, nth): ()}))
+    serve(sim, 2)
+    drain(sim)
+    sim.run(30)
+    assert load(sim) == [0, 2]
+    uncordon(sim)
+    sim.run(10)
+    window = MaintenanceWindow((MachineId("host1"),), Unavailability(0))
+    sim.clients.ask(lambda operation: ChangeMaintenance(operation, "add", (window,)))
+    sim.run(10)
+    submit(sim, instances=2)
+
+    assert sim.world.network.counts["lost"] == 1
+    assert load(sim)[0]
+    assert len(rows(sim, "maintenance")) == 1
 
 
 def test_a_cancelled_drain_leaves_the_copies_in_place() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.protocol.errors import ConfigError, PeerError
-from mesos_actor.protocol.messages.records import AgentIdentityRecord, StreamRecord
+from mesos_actor.protocol.messages.records import AgentFrameworkRecord, AgentIdentityRecord, StreamRecord
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.resources.bundle import Resources
@@ -96,7 +96,7 @@ def test_the_life_of_a_task() -> None:
 
     assert not sim.agents[0].actor.streams.streams  # every update was acknowledged, and its agent heard of that
     kept = sim.agents[0].host.disk.load("agent").values()
-    assert [type(record) for record in kept] == [AgentIdentityRecord, StreamRecord]
+    assert [type(record) for record in kept] == [AgentIdentityRecord, AgentFrameworkRecord, StreamRecord]
     (record,) = framework_records(sim)
     assert (record.removed, record.deadline_us) == (False, 0)
     (entry,) = sim.leader.cluster.frameworks[mine.framework.framework_id].completed

@@ -26,6 +26,7 @@ NOT_IN_A_CALM_RUN = {
     "Heartbeat": "asked when the master was silent for long; unanswered, it is given up (framework_parts)",
     "RecallTasks": "asked by a leader that has just begun; lost in the test of histories",
     "RecalledTasks": "the answer to that",
+    **dict.fromkeys(("CordonAgent", "UncordonAgent", "ChangeMaintenance"), "lost in the tests of drains"),
     "Posted": "stays in its process",
     "KillTaken": "answers an operator's order, of which a calm run has none; the end of the task answers it, too",
 }

@@ -278,6 +278,7 @@ class Runtime(CommittingLoop):
 
     def _drain(self, deadline_ns: int) -> None:
         self._ending = True
+        self._finish_turn()  # completes the commits that linger or are on the thread
         for name in reversed(list(self.cells)):
             if time.monotonic_ns() > deadline_ns:
                 self._log("warning", "drain_cut_short", {"actors": " ".join(self.alive())}, "", "")

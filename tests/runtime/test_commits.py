@@ -189,6 +189,8 @@ def test_a_restart_or_a_stop_during_a_sync_loses_nothing(bench: Bench, restart: 
                 bench.gate.set()
                 await bench.do("a", "raise")
                 assert bench.recovered == {"1", "2"}
+            bench.gate.set()
+            await bench.runtime.stop(drain_s=0)
         assert (bench.sent["a"], bench.durable) == ([1], {("a", "1"), ("a", "2")})
 
     asyncio.run(scenario())

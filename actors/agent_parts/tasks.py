@@ -269,9 +269,14 @@ class Tasks:
 
     def kill(self, ctx: Context, run: TaskRun, grace_ms: int) -> None:
         """Kill a command task. KILLING is reported once, and only after RUNNING was reported."""
-        run.kill_grace_ms = run.stream.kill_grace_ms = grace_ms
+        earlier_ms = run.stream.kill_grace_ms
+        run.kill_grace_ms = grace_ms
+        run.stream.kill_grace_ms = grace_ms if earlier_ms is None else min(grace_ms, earlier_ms)
         if run.stream.state is TaskState.RUNNING:
             self._reports.send_state(ctx, run, TaskState.KILLING)
+        elif run.owes_delay and run.stream.state is TaskState.KILLING and run.stream.kill_grace_ms != earlier_ms:
+            # During the delay, the launcher does not know the grace period yet.
+            ctx.persist(run.stream.record_key, self._reports.streams.save(run.stream))
         if not self.delays.postpone(ctx, run, grace_ms):
             ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
 

@@ -258,7 +258,7 @@ def roles(
 
 
 def why(
-    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host name.")],
+    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or the name of a host, service or batch.")],
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -275,7 +275,11 @@ def why(
         rows = ask(masters, key_dir, insecure, timeout, "why", _match(framework_id=subject))
     if not rows:
         hosts = agents_named(ask(masters, key_dir, insecure, timeout, "agents", {}), subject)
-        matches = (_match(agent_id=host["agent_id"]) for host in hosts)
+        matches = [_match(agent_id=host["agent_id"]) for host in hosts] or [
+            _match(framework_id=row["framework_id"])
+            for row in ask(masters, key_dir, insecure, timeout, "frameworks", {})
+            if row["name"] == subject and row["state"] != "removed"
+        ]
         rows = [row for match in matches for row in ask(masters, key_dir, insecure, timeout, "why", match)]
     if not rows:
         fail(f"there is no task and no framework {subject!r}; see: mesos-actor tasks, mesos-actor frameworks")

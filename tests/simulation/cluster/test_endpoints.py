@@ -16,6 +16,7 @@ from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
+from mesos_actor.protocol.messages.containers import KillContainer
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.job_cluster import ask, submission, submit
@@ -81,6 +82,21 @@ def test_a_forced_kill_ends_the_delay() -> None:
     kill_first(sim, grace_ms=0)
     sim.until(lambda: "web.0.2" in listed(sim), 10)
     sim.run(60)
+
+
+@pytest.mark.parametrize("graces_ms", [(9_000, 1_000), (1_000, 9_000), (9_000, 1_000, 5_000)])
+def test_the_shortest_grace_requested_during_the_delay_survives_a_restart(graces_ms: tuple[int, ...]) -> None:
+    sim = serving(shutdown_delay="1m")
+    signalled: list[Any] = []
+    sim.world.listen(KillContainer, lambda _host, message: signalled.append(message))
+    for grace_ms in graces_ms:
+        kill_first(sim, grace_ms)
+        sim.run(5)
+    for agent in sim.agents:
+        agent.crash()
+        agent.start()
+    sim.until(lambda: bool(signalled), 100)
+    assert signalled[0].grace_ms == 1_000
 
 
 def test_the_invariant_finds_an_agent_that_signals_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -44,6 +44,8 @@ LOOK_AGAIN_S = 0.02
 """The retry delay if a master knows no leader, or names an unresponsive one. An election takes under a second."""
 NOT_NOW = ("deposed", "full", "unavailable")
 """Refusal reasons after which the same request may be retried later."""
+UPLOAD_BYTES_PER_S = 512 << 10
+"""A large job gets additional time at this rate. Sending it again too early would overload the masters."""
 MAX_ROWS = 1_000_000
 """The maximum number of rows that one query returns."""
 
@@ -132,20 +134,31 @@ class Client:
             return None
 
     async def _ask_leader(self, message: Message, operation_id: OperationId) -> Message:
-        _, answer = await self.first_answer(lambda master, wait_s: self.ask(master, message, operation_id, wait_s))
+        upload_s = sum(map(len, message.chunks)) // UPLOAD_BYTES_PER_S if isinstance(message, SubmitJob) else 0
+
+        async def ask(master: Address, wait_s: float) -> Message | None:
+            if upload_s:  # upload only to a master that leads and responds
+                probe = Query(operation_id=new_id(), what="roles")
+                if not isinstance(reply := await self.ask(master, probe, probe.operation_id, wait_s), QueryResult):
+                    return reply
+            return await self.ask(master, message, operation_id, wait_s + upload_s)
+
+        _, answer = await self.first_answer(ask, upload_s)
         if isinstance(answer, Refused):
             raise _refusal(answer.reason, answer.text)
         if answer is not None:
             return answer
         names = ", ".join(self.masters)
-        raise Unavailable(f"no leading master answered within {self.timeout_s:g} s at {names}; {self.hint()}")
+        raise Unavailable(
+            f"no leading master answered within {self.timeout_s + upload_s:g} s at {names}; {self.hint()}"
+        )
 
     async def first_answer(
-        self, ask: Callable[[Address, float], Awaitable[Message | None]]
+        self, ask: Callable[[Address, float], Awaitable[Message | None]], extra_s: float = 0
     ) -> tuple[Address, Message | None]:
         """Try masters until one answers without a redirect. Returns that master and its answer, which is None after the
-        client's timeout. `ask` is called with a master and a timeout in seconds."""
-        deadline = time.monotonic() + self.timeout_s
+        client's timeout plus `extra_s`. `ask` is called with a master and a timeout in seconds."""
+        deadline = time.monotonic() + self.timeout_s + extra_s
         search = LeaderSearch(self.masters)
         search.current = self._leader
         search.found()

@@ -7,10 +7,12 @@ from collections.abc import Mapping
 
 import pytest
 
-from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Leader
-from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.clients import Leader, QueryResult
+from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, SubmitJob
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.runtime.client import Client
 
 A, B, C = (Address(f"tcp://10.0.0.{n}:5050/master") for n in (1, 2, 3))
@@ -65,3 +67,20 @@ def test_without_a_leader_all_are_asked_until_the_time_is_over() -> None:
 
     assert answer is None
     assert {A, B} == set(asked)
+
+
+def test_a_large_job_is_uploaded_once_and_only_to_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    uploads: list[Address] = []
+
+    async def ask(_self: Client, to: Address, message: Message, name: OperationId, wait_s: float) -> Message | None:
+        if not isinstance(message, SubmitJob):
+            return QueryResult(name) if to == C else refers_to(C)
+        uploads.append(to)
+        assert wait_s > 20
+        return OperationResult(name, ok=True)
+
+    monkeypatch.setattr(Client, "ask", ask)
+    job = SubmitJob(OperationId("o"), "batch", FrameworkInfo("b"), (bytes(MAX_CHUNK_BYTES),) * 30, "digest")
+    asyncio.run(Client((A, B, C), None).order(job))
+
+    assert uploads == [C]

@@ -47,7 +47,8 @@ def appended(job: Job, command: AppendToJob) -> Job | str:
         return job
     if command.index != job.next_index:
         return f"index {command.index} is not the end of the job's log, {job.next_index}; read the log again"
-    chunks = (*job.chunks[max(0, command.first_index - job.first_index) :], command.chunk)
+    start = max(job.submitted_chunks, command.first_index - job.first_index)
+    chunks = (*job.chunks[: job.submitted_chunks], *job.chunks[start:], command.chunk)
     if len(chunks) > MAX_CHUNKS:
         return f"The job's log has {MAX_CHUNKS} chunks, the most it may; compact it"
     return replace(job, chunks=chunks, next_index=job.next_index + 1)

@@ -2,6 +2,9 @@
 
 A transaction is a msgpack map from key to value (nil deletes the key), split into chunks. The first byte of a chunk
 says whether the chunk begins or ends a transaction. Replay skips a transaction whose writer failed before the end.
+
+The first transaction is the submission. Compaction leaves it in place, because a copy of its files might not fit in the
+registry.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_CHUNKS
 
 BEGINS, ENDS = 1, 2
 MIN_COMPACTION_BYTES = 8 << 10
-"""A log is compacted when it has twice the size of its state, plus this margin."""
+"""The transactions after the submission are compacted when they have twice the size of their result, plus this."""
 _TRANSACTION = msgspec.msgpack.Decoder(dict[str, bytes | None])
 
 
@@ -33,7 +36,10 @@ class JobLog:
 
     def __init__(self) -> None:
         self.state: dict[str, bytes] = {}
-        self._state_bytes = self._log_bytes = self._chunks = 0
+        self._submitted_keys: frozenset[str] | None = None
+        #: The result of all transactions after the submission.
+        self._changes: dict[str, bytes | None] = {}
+        self._changes_bytes = self._log_bytes = self._chunks = 0
         self._transaction: list[bytes] = []
 
     def replay(self, chunks: Iterable[bytes]) -> None:
@@ -52,20 +58,27 @@ class JobLog:
                 raise InvalidInput(f"the job's log is malformed ({error}); submit the job again") from None
 
     def write(self, changes: Mapping[str, bytes | None]) -> tuple[tuple[bytes, ...], bool]:
-        """Apply `changes` to `state`. Returns the chunks to store, and whether they replace all earlier chunks."""
+        """Apply `changes` to `state`. Returns the chunks to store, and whether they replace all earlier changes."""
         self._apply(changes)
-        compacts = self._log_bytes > 2 * self._state_bytes + MIN_COMPACTION_BYTES or self._chunks > MAX_CHUNKS // 2
+        compacts = self._log_bytes > 2 * self._changes_bytes + MIN_COMPACTION_BYTES or self._chunks > MAX_CHUNKS // 2
         if compacts:
             self._log_bytes = self._chunks = 0
-        chunks = chunks_of(self.state if compacts else changes)
+        chunks = chunks_of(self._changes if compacts else changes)
         self._log_bytes += sum(map(len, chunks))
         self._chunks += len(chunks)
         return chunks, compacts
 
     def _apply(self, changes: Mapping[str, bytes | None]) -> None:
+        if self._submitted_keys is None:
+            self.state = {key: value for key, value in changes.items() if value is not None}
+            self._submitted_keys, self._log_bytes = frozenset(self.state), 0
+            return
         for key, value in changes.items():
-            if key in self.state:
-                self._state_bytes -= len(key) + len(self.state.pop(key))
+            self.state.pop(key, None)
+            if key in self._changes:
+                self._changes_bytes -= len(key) + len(self._changes.pop(key) or b"")
             if value is not None:
                 self.state[key] = value
-                self._state_bytes += len(key) + len(value)
+            if value is not None or key in self._submitted_keys:
+                self._changes[key] = value
+                self._changes_bytes += len(key) + len(value or b"")

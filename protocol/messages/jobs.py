@@ -45,7 +45,7 @@ class Job(Value, frozen=True):
 
     @property
     def first_index(self) -> int:
-        """The index of `chunks[0]`."""
+        """The index at which `chunks[0]` is read. A compaction moves the submission up to the chunks that remain."""
         return self.next_index - len(self.chunks)
 
 
@@ -94,7 +94,7 @@ class WriteJob(Message, frozen=True):
     index: int
     chunk: Chunk
     first_index: int = 0
-    """Chunks before this index are dropped."""
+    """Chunks before this index are dropped, except those of the submission."""
 
 
 class PollJobs(Message, frozen=True):

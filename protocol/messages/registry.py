@@ -227,7 +227,7 @@ class CreateJob(Message, frozen=True):
 
 
 class AppendToJob(Message, frozen=True):
-    """Appends a chunk to a job's log if the log ends at `index`, and drops the chunks before `first_index`."""
+    """Appends a chunk to a job's log if the log ends at `index`, and drops chunks as WriteJob says."""
 
     framework_id: FrameworkId
     digest: str

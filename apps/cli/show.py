@@ -258,7 +258,7 @@ def roles(
 
 
 def why(
-    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host name.")],
+    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host or job name.")],
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -277,6 +277,11 @@ def why(
         hosts = agents_named(ask(masters, key_dir, insecure, timeout, "agents", {}), subject)
         matches = (_match(agent_id=host["agent_id"]) for host in hosts)
         rows = [row for match in matches for row in ask(masters, key_dir, insecure, timeout, "why", match)]
+    if not rows and (named := ask(masters, key_dir, insecure, timeout, "frameworks", _match(name=subject))):
+        ids = [row["framework_id"] for row in named if row["state"] != "removed"] or [named[-1]["framework_id"]]
+        if len(ids) > 1:
+            fail(f"{len(ids)} frameworks are named {subject!r}; give an id, such as {ids[0]} or {ids[-1]}")
+        rows = ask(masters, key_dir, insecure, timeout, "why", _match(framework_id=ids[0]))
     if not rows:
         fail(f"there is no task and no framework {subject!r}; see: mesos-actor tasks, mesos-actor frameworks")
     if as_json:

@@ -9,6 +9,7 @@ import resource
 import signal
 import sys
 import time
+from pathlib import Path
 
 import msgspec
 
@@ -26,6 +27,8 @@ NICENESS = 2
 """Added to the master's niceness, so that the master gets more of a contended processor."""
 MAX_DATA_BYTES = 2 << 30
 """The memory limit of a process (RLIMIT_DATA)."""
+OOM_SCORE_ADJ = 1_000
+"""If the host runs out of memory, the kernel kills scheduler processes before their master."""
 WATCHDOG_S = 120
 """SIGALRM ends a process whose loop is blocked this long. Normally its master, if alive, has killed it before."""
 CLOCK_STEP_S = 5.0
@@ -72,6 +75,10 @@ def main() -> None:
         resource.setrlimit(resource.RLIMIT_DATA, (MAX_DATA_BYTES, hard_bytes))
     config = msgspec.json.decode(sys.stdin.buffer.readline(), type=ProcessConfig)
     log = Log(json=config.log_json, level="warning")
+    try:
+        Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORE_ADJ), encoding="ascii")
+    except OSError as error:
+        log.event("warning", "oom_score_not_set", {"text": str(error)})
     gc.freeze()
     try:
         asyncio.run(_run(config, log))

@@ -52,6 +52,9 @@ class Files(Protocol):
     def replace(self, name: str, data: bytes) -> None:
         """Replace the file's content atomically and durably."""
 
+    def rename(self, name: str, new_name: str) -> None:
+        """Rename a synced file atomically and durably. A crash may leave the old name too. May raise DiskFull."""
+
     def truncate(self, name: str, size_bytes: int) -> None:
         """Durably cut off a torn tail found during recovery."""
 
@@ -152,6 +155,11 @@ class DirectoryFiles:
     def replace(self, name: str, data: bytes) -> None:
         checked_name(name)
         self._attempt(name, lambda: self._replace(name, data), undone=True)
+
+    def rename(self, name: str, new_name: str) -> None:
+        checked_name(name)
+        checked_name(new_name)
+        self._attempt(new_name, lambda: self._rename(name, new_name), undone=True)
 
     def truncate(self, name: str, size_bytes: int) -> None:
         checked_name(name)
@@ -272,8 +280,12 @@ class DirectoryFiles:
         except OSError:
             self._unlink(temporary)  # it may hold the space that others need
             raise
+        self._rename(temporary, name)
+
+    def _rename(self, name: str, new_name: str) -> None:
         self._release(name)
-        os.rename(temporary, name, src_dir_fd=self._directory, dst_dir_fd=self._directory)
+        self._release(new_name)
+        os.rename(name, new_name, src_dir_fd=self._directory, dst_dir_fd=self._directory)
         os.fsync(self._directory)
 
     def _truncate(self, name: str, size_bytes: int) -> None:

@@ -109,6 +109,10 @@ class MemoryFiles:
         self._removed.clear()
         self._maybe_die("done")
 
+    def rename(self, name: str, new_name: str) -> None:
+        self.replace(new_name, self.read(name))
+        self.remove(name)
+
     def truncate(self, name: str, size_bytes: int) -> None:
         checked_name(name)
         file = self._files[name]

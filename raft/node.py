@@ -54,6 +54,7 @@ from mesos_actor.raft.progress import Clocks
 from mesos_actor.raft.registry_state import Applied
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.room import RETRY_US, Room
+from mesos_actor.raft.snapshot_writer import SnapshotWriter
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Result, encode_proposal
 
 PEER_MESSAGES = (RequestVote, Vote, AppendEntries, Appended, InstallChunk, ChunkTaken, TakeOver, Hello)
@@ -145,6 +146,7 @@ class RegistryPort:
                 settings.keep_entries,
             )
             self._check_key()
+            self._writer = SnapshotWriter(self.replica, opened.snapshots, settings)
         except BaseException:
             self._files.close()
             raise
@@ -310,7 +312,7 @@ class RegistryPort:
         for text in replica.members.complaints:
             self._log("registry_warning", "warning", text=text)
         replica.members.complaints.clear()
-        if self._has_more():
+        if self._has_more() or self._writer.is_writing:
             self._settling = True
             self._outlet.call_later(0, self._settle)
         self._arm()
@@ -337,16 +339,13 @@ class RegistryPort:
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
-        replica, entries = self.replica, self.replica.engine.applied_index - self.replica.snapshot_index
-        due, keep = self.settings.compaction(entries, replica.applied_bytes)
-        if (due or replica.members.changed) and self._now_s() >= self._compact_at_s:
+        if self._now_s() >= self._compact_at_s:
             try:
-                size = replica.take_snapshot(keep)
+                if size_bytes := self._writer.step():
+                    self._log("registry_snapshot", index=self.replica.snapshot_index, bytes=size_bytes)
             except DiskFull as error:
                 self._compact_at_s = self._now_s() + COMPACT_AGAIN_S
                 self._log("registry_snapshot_waits", "warning", text=str(error))
-                return
-            self._log("registry_snapshot", index=replica.snapshot_index, bytes=size)
 
     def _arm(self) -> None:
         """Wake up when the replica has something to do."""

@@ -18,6 +18,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     segment_bytes: int = 8 << 20
     compact_bytes: int = 64 << 20
     """A snapshot is also taken after entries of this total size, because the log is held in memory."""
+    snapshot_step_bytes: int = 4 << 20
+    """A larger snapshot is written in steps of this size."""
 
     def compaction(self, entries: int, size_bytes: int) -> tuple[bool, int]:
         """Return whether a snapshot is due after so many entries of this total size, and how many entries to keep."""

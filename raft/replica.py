@@ -39,7 +39,7 @@ from mesos_actor.raft.log import Identity, Journal
 from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.pysyncobj_core import Engine, Timing
 from mesos_actor.raft.segment import REPAIR
-from mesos_actor.raft.snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot, encode_snapshot
+from mesos_actor.raft.snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
 from mesos_actor.raft.state_machine import RegistryStateMachine, Result, decode_image
 
 PeerMessage = RequestVote | Vote | AppendEntries | Appended | InstallChunk | ChunkTaken | TakeOver | Hello
@@ -459,11 +459,10 @@ class Replica:
 
     def encoded_snapshot(self) -> tuple[int, int, bytes] | None:
         """The newest snapshot encoded for sending, as (index, checksum, bytes); None if there is none."""
-        snapshot, _ = self._snapshots.load()
-        if snapshot is None:
+        if (newest := self._snapshots.newest_encoded()) is None:
             return None
-        blob = encode_snapshot(snapshot)
-        return snapshot.index, zlib.crc32(blob), blob
+        index, blob = newest
+        return index, zlib.crc32(blob), blob
 
     _HANDLERS: dict[type, Callable[[Replica, str, PeerMessage], None]] = {
         RequestVote: _on_request_vote,  # type: ignore[dict-item]

@@ -6,21 +6,24 @@ therefore reported as a disk fault.
 
 from __future__ import annotations
 
+import contextlib
 import re
 import zlib
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
 from mesos_actor.protocol.errors import InternalError, LocalError, PeerError, StorageError
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.segment import REPAIR
-from mesos_actor.runtime.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
+from mesos_actor.runtime.checksummed import HEAD_BYTES, Newer, Unusable, running_headers, seal, unseal
 
 MAX_SNAPSHOT_BYTES = 1 << 30
 """The maximum encoded size. A cluster of 10,000 agents needs a few MiB."""
 GENERATIONS = 2
 """The number of snapshots kept on disk."""
 
+_PARTIAL = "partial-snapshot"
 _VERSION = 1
 _MAGIC = b"mactsnp\n"
 _NAME = re.compile(r"snapshot-([0-9a-f]{16})")
@@ -78,13 +81,54 @@ class SnapshotStore:
     def save(self, snapshot: Snapshot) -> None:
         """Durably save `snapshot`, keeping only the newest of the others. Raises StorageError, LocalError if it is too
         large, InternalError if a newer one exists."""
+        self._add(snapshot.index, lambda name: self._files.replace(name, encode_snapshot(snapshot)))
+
+    def save_in_steps(self, index: int, term: int, state: Iterable[bytes], step_bytes: int) -> Iterator[None]:
+        """Like `save`, but yields after each piece of `state` and after each write. Call `discard_partial` if the
+        iterator is not run to its end. No other file may have unsynced appends during a step."""
+        pieces = []
+        for piece in state:
+            pieces.append(piece)
+            yield
+        # The state is the last field: msgpack's empty "bin 8" is replaced by the header of a "bin 32".
+        start = msgspec.msgpack.encode(Snapshot(index, term, b"")).removesuffix(b"\xc4\0")
+        pieces.insert(0, start + b"\xc6" + sum(map(len, pieces)).to_bytes(4))
+        headers = []
+        for header in running_headers(_MAGIC, _VERSION, pieces):
+            headers.append(header)
+            yield
+        for piece in (headers[-1], *pieces):
+            for offset in range(0, len(piece), step_bytes):
+                self._files.append(_PARTIAL, piece[offset : offset + step_bytes])
+                self._files.sync()
+                yield
+        self._add(index, lambda name: self._files.rename(_PARTIAL, name))
+
+    def discard_partial(self) -> None:
+        """Remove the file of an unfinished `save_in_steps`. Raises StorageError."""
+        if _PARTIAL in self._files.names():
+            self._files.remove(_PARTIAL)
+
+    def newest_encoded(self) -> tuple[int, bytes] | None:
+        """Return the index and the encoding of the snapshot that `load` finds. An intact file is not decoded, because
+        the copies would pause a leader. Raises StorageError."""
+        for index in self._indexes()[-1:]:
+            blob = self._files.read(snapshot_name(index))
+            with contextlib.suppress(Unusable, Newer):  # `load` reports the fault
+                unseal(_MAGIC, _VERSION, blob)
+                if index not in self._damaged:
+                    return index, blob
+        snapshot, _ = self.load()
+        return None if snapshot is None else (snapshot.index, encode_snapshot(snapshot))
+
+    def _add(self, newest: int, write: Callable[[str], None]) -> None:
         before = self._indexes()
         sound = [index for index in before if index not in self._damaged]
-        if sound and sound[-1] > snapshot.index:
-            raise InternalError(f"a snapshot of entry {snapshot.index} was to follow the one of entry {sound[-1]}")
-        self._files.replace(snapshot_name(snapshot.index), encode_snapshot(snapshot))
-        self._damaged.discard(snapshot.index)
-        kept = {*[index for index in sound if index != snapshot.index][1 - GENERATIONS :], snapshot.index}
+        if sound and sound[-1] > newest:
+            raise InternalError(f"a snapshot of entry {newest} was to follow the one of entry {sound[-1]}")
+        write(snapshot_name(newest))
+        self._damaged.discard(newest)
+        kept = {*[index for index in sound if index != newest][1 - GENERATIONS :], newest}
         for index in before:
             if index not in kept:
                 self._files.remove(snapshot_name(index))

@@ -11,6 +11,7 @@ section 8). A proposal whose term differs from its entry's came from a deposed l
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import msgspec
@@ -202,9 +203,26 @@ class RegistryStateMachine:
 
     def image(self) -> bytes:
         """The whole state, for a snapshot."""
+        return encode_image(self._image())
+
+    def image_pieces(self, piece_bytes: int) -> Iterator[bytes]:
+        """Encode the state as of the first `next`, in pieces that end with the record that fills `piece_bytes`."""
+        image = self._image()
+        # The records are the first field: msgpack's empty array is replaced by the header of an "array 32".
+        before, _, after = encode_image(msgspec.structs.replace(image, records=())).partition(b"\x90")
+        parts, size_bytes = [before, b"\xdd", len(image.records).to_bytes(4)], 0
+        for record in image.records:
+            parts.append(_ENCODER.encode(record))
+            size_bytes += len(parts[-1])
+            if size_bytes >= piece_bytes:
+                yield b"".join(parts)
+                parts, size_bytes = [], 0
+        yield b"".join([*parts, after])
+
+    def _image(self) -> Image:
         clients = tuple(ProposerHistory(name, tuple(mine.items())) for name, mine in self._clients.items())
         requests, state = tuple(self._requests.items()), self.state
-        return encode_image(Image(state.records(), clients, requests, state.size_bytes, state.version))
+        return Image(state.records(), clients, requests, state.size_bytes, state.version)
 
     def restore(self, image: bytes) -> None:
         """Load an encoded image. If this release cannot read it, raises StorageError and changes nothing."""

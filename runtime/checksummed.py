@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import struct
 import zlib
+from collections.abc import Iterable, Iterator
 
 _HEAD = struct.Struct("<8sII")
 """Magic, version, checksum of the version's bytes and the body."""
@@ -25,6 +26,14 @@ class Newer(Unusable):
 def seal(magic: bytes, version: int, body: bytes) -> bytes:
     """Return `body` with a checksummed header."""
     return _HEAD.pack(magic, version, zlib.crc32(body, zlib.crc32(_VERSION.pack(version)))) + body
+
+
+def running_headers(magic: bytes, version: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield after each piece the header that `seal` gives to the pieces so far."""
+    checksum = zlib.crc32(_VERSION.pack(version))
+    for piece in pieces:
+        checksum = zlib.crc32(piece, checksum)
+        yield _HEAD.pack(magic, version, checksum)
 
 
 def unseal(magic: bytes, version: int, blob: bytes | memoryview) -> memoryview:

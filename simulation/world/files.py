@@ -42,6 +42,10 @@ class SimFiles:
         self._wait()
         self._disk.replace(name, data)
 
+    def rename(self, name: str, new_name: str) -> None:
+        self.replace(new_name, self.read(name))
+        self.remove(name)
+
     def truncate(self, name: str, size_bytes: int) -> None:
         self._live()
         self._disk.truncate(name, size_bytes)

@@ -162,10 +162,11 @@ def test_a_malformed_job_is_explained_and_hurts_no_other() -> None:
 
 
 def test_space_is_limited_per_principal_and_freed_when_a_batch_finishes() -> None:
-    registry = NodeSettings(compact_bytes=MAX_CHUNK_BYTES)
+    registry = NodeSettings(compact_bytes=MAX_CHUNK_BYTES, snapshot_step_bytes=MAX_CHUNK_BYTES // 2)
     sim = cluster(agents=1, master={"max_registry_bytes_per_principal": 2 << 20}, registry=registry)
     job = submit(sim, "batch", batch(), kept=LARGE)
     replica = sim.masters[0].replica
+    sim.run(0.5)  # for the steps of the snapshot
     records = replica.machine.state.records()
 
     assert replica.applied_bytes < MAX_CHUNK_BYTES
@@ -220,3 +221,25 @@ def test_replay_skips_an_unfinished_transaction() -> None:
     log.replay([*chunks_of({"a": b"1", "b": b"2"}), *chunks_of(LARGE)[:-1], *chunks_of({"b": None})])
 
     assert log.state == {"a": b"1"}
+
+
+def test_a_job_that_fills_most_of_its_space_survives_compactions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.actors.jobs.log.MAX_CHUNKS", 8)
+    sim = cluster(agents=1, master={"max_registry_bytes_per_principal": 3 * MAX_CHUNK_BYTES})
+    job = submit(sim, "service", SERVICE, kept=LARGE)
+    for number in range(8):
+        instruct(sim, job, "apply", spec=SERVICE | {"labels": {"number": str(number)}})
+    processes(sim)[0].crash()
+
+    assert instruct(sim, job)["spec"]["labels"]["number"] == "7"
+
+
+def test_a_compaction_remembers_that_a_submitted_key_was_deleted() -> None:
+    log, restored, submitted = JobLog(), JobLog(), chunks_of({"a": b"1", "b": b"2"})
+    log.replay(submitted)
+    log.write({"a": None, "c": bytes(20_000)})
+    chunks, compacts = log.write({"c": None})
+    restored.replay([*submitted, *chunks])
+
+    assert compacts
+    assert restored.state == log.state == {"b": b"2"}

@@ -43,7 +43,8 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a busy process that owns its loop sleeps after a wake, so that new messages share one turn, one commit
     and one frame per peer. 0: never. An idle process never sleeps."""
     pace_above: int = 30
-    """A process is busy above this many messages in 10 ms. See pacing.py."""
+    """A process is busy above this many messages per `PACE_WINDOW_NS` (10 ms). Sequential tasks on an idle cluster must
+    stay below it: they cause about 22 on an agent and 11 on a master."""
     commit_thread: bool = False
     """Whether an SqliteStore is synced on a thread, while the loop handles further messages."""
     max_inbox: int = 1_000_000

@@ -12,13 +12,13 @@ import multiprocessing
 import os
 import queue
 import signal
+import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from multiprocessing.connection import wait
-from multiprocessing.reduction import send_handle
+from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -91,6 +91,12 @@ def prepare(sandbox: Path, slots: int = 1) -> None:
         lines.write(begun_line(boot_id()))
 
 
+def _send_descriptor(connection: Connection, descriptor: int) -> None:
+    """Pass a descriptor to the process. multiprocessing's `send_handle` has its own protocol, which differs in 3.14."""
+    with socket.fromfd(connection.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as channel:
+        socket.send_fds(channel, [b"\0"], [descriptor])
+
+
 class CallProcess:
     """The worker's handle on one slot's process. `modules` is the directory of the submitter's modules. Raises OSError
     if the process cannot be started."""
@@ -123,7 +129,7 @@ class CallProcess:
         self._send(data)
         with contextlib.suppress(EOFError, OSError):
             for descriptor in descriptors:
-                send_handle(self._connection, descriptor, self._process.pid)
+                _send_descriptor(self._connection, descriptor)
             if self._connection in wait([self._connection, self._ended]):
                 line = self._connection.recv_bytes().decode()
                 return CallOutcome(task_id, self._connection.recv_bytes(), line)

@@ -1,0 +1,31 @@
+"""The real cluster that the tests of an integration share."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+
+import pytest
+
+from mesos_actor.testing import LocalCluster
+
+AGENT_RESOURCES = "cpus:4;mem:8192"
+"""What each agent declares. The agents use process isolation, so the host need not have as much."""
+
+
+@pytest.fixture(scope="session")
+def two_agents(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    """A master and the agents `agent0` and `agent1`, which run in this Python environment.
+
+    The environment of the tests names the cluster and its key, so `ClusterExecutor()`, `mesos-actor` and child
+    processes find it without arguments. HOME is an empty directory, so no tool reads or writes the user's files. A test
+    that stops an agent must start it again.
+    """
+    directory = tmp_path_factory.mktemp("two_agents")
+    with LocalCluster(directory, resources=AGENT_RESOURCES) as cluster, pytest.MonkeyPatch.context() as patch:
+        for name in [name for name in os.environ if name.startswith(("MESOS_ACTOR_", "XDG_"))]:
+            patch.delenv(name)
+        patch.setenv("HOME", str(tmp_path_factory.mktemp("home")))
+        patch.setenv("MESOS_ACTOR_MASTERS", cluster.masters)
+        patch.setenv("MESOS_ACTOR_KEY_DIR", str(cluster.key_dir))
+        yield cluster

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import closing
-from importlib import metadata
 from typing import cast
 
 from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
@@ -56,6 +55,8 @@ def find(name: str) -> Make:
     """The factory of the named built-in or installed containerizer. Raises ConfigError."""
     if name in BUILT_IN:
         return BUILT_IN[name]
+    from importlib import metadata  # 1.7 MiB, with the email and zipfile packages
+
     installed = {point.name: point for point in metadata.entry_points(group=GROUP)}
     point = installed.get(name)
     if point is None:

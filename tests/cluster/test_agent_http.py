@@ -239,3 +239,4 @@ def test_an_agent_without_http_imports_none_of_it() -> None:
     modules = subprocess.check_output([sys.executable, "-c", program], text=True)
 
     assert re.findall(r"httptools|protocol\.mesos|actors\.(?:gateway|agent_api)|apps\.gateway", modules) == []
+    assert "importlib.metadata" not in modules.split(), "only a containerizer from a plugin needs it"

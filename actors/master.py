@@ -28,7 +28,7 @@ from mesos_actor.protocol.messages.access import OrderServed
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Leader, WhoLeads
 from mesos_actor.protocol.messages.registry import Following, Leading, ProposalRefused
-from mesos_actor.protocol.messages.reload import ApplySettings
+from mesos_actor.protocol.messages.reload import ApplySettings, KeysChanged
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ownership import id_key
 from mesos_actor.protocol.senders import Sender
@@ -169,6 +169,12 @@ class Master(Actor):
     @handles(ApplySettings, sender=Sender.PORT)
     def on_apply_settings(self, ctx: Context, sender: Address, message: ApplySettings) -> None:
         apply_settings(ctx, self.settings, message, self, self.leadership)
+
+    @handles(KeysChanged, sender=Sender.PORT)
+    def on_keys_changed(self, ctx: Context, _sender: Address, _message: KeysChanged) -> None:
+        if self.leadership is not None:
+            self.leadership.frameworks.expect_reconnections(ctx)
+            self.leadership.secrets.check_all(ctx)
 
     @handles(OrderServed, sender=Sender.KEY_HOLDER)
     def on_order_served(self, ctx: Context, _sender: Address, message: OrderServed) -> None:

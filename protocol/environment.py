@@ -43,6 +43,9 @@ Absent when the cluster runs without encryption. `run_executor` removes it befor
 CLUSTER_PUBLIC_KEY = "MESOS_ACTOR_CLUSTER_KEY"
 """The public key (Z85, 40 characters) that authenticates the agent's socket. Absent without encryption."""
 
+AGENT_KEY_FILE = ".mesos-actor-agent.pub"
+"""Not a variable: the file in an executor's sandbox that replaces CLUSTER_PUBLIC_KEY after the agent's key changed."""
+
 AGENT_ENDPOINT = "MESOS_AGENT_ENDPOINT"
 """`host:port` of the agent's HTTP API. Set only by an agent with `--http on`, as are the next two."""
 

@@ -243,7 +243,8 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
     os.environ.pop(environment.EXECUTOR_TOKEN, None)  # grants the same rights as the key
     secret = os.environ.pop(environment.EXECUTOR_KEY, "").encode()
     public = os.environ.pop(environment.CLUSTER_PUBLIC_KEY, "").encode()
-    keys = Keys(public, zmq.curve_public(secret), secret) if secret else None
+    published = Path(os.environ.get(environment.SANDBOX, ""), environment.AGENT_KEY_FILE).absolute()
+    keys = Keys(public, zmq.curve_public(secret), secret, published=published) if secret else None
 
     def driver(host: LoopHost) -> CallbackActor:
         return ExecutorActor(

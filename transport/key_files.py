@@ -1,4 +1,4 @@
-"""Changes of a master's key directory: the rotation of the cluster's key, and keys for single agents.
+"""Changes of the directory that holds the cluster's key: its rotation, and keys for single masters and agents.
 
 Running processes read the directory again (key_ring.py). Every function raises SecurityError.
 """
@@ -10,12 +10,22 @@ from pathlib import Path
 
 import zmq
 from msgspec.structs import replace
+from zmq.utils import z85
 
 from mesos_actor.protocol.errors import SecurityError
-from mesos_actor.transport.security import AGENT_SUFFIX, Keys, load_keys, make_private_directory, replace_file
+from mesos_actor.transport.security import (
+    AGENT_SUFFIX,
+    Keys,
+    MasterKey,
+    load_keys,
+    make_private_directory,
+    replace_file,
+)
 
 CLIENT_SUFFIXES = (".pub", ".http")
 """The files under `authorized/` that agents need. None of them holds a secret."""
+MAX_MASTER_KEYS = 16
+"""Whoever connects may have to try them all."""
 
 _HOST = re.compile(r"[0-9A-Fa-f:.]{2,45}|[A-Za-z0-9][A-Za-z0-9._-]{0,199}").fullmatch
 
@@ -24,7 +34,7 @@ def master_keys(key_dir: Path) -> Keys:
     """Load a key directory that holds the cluster's key."""
     keys = load_keys(key_dir)
     if keys.cluster_secret is None:
-        raise SecurityError(f"{key_dir} does not hold cluster.key; run this with the --key-dir of a master")
+        raise SecurityError(f"{key_dir} does not hold cluster.key; run this with the --key-dir that does")
     return keys
 
 
@@ -37,28 +47,22 @@ def rotate(key_dir: Path) -> None:
     # In this order the directory can be loaded after every step: previous.key counts only once cluster.pub names it.
     replace_file(key_dir / "previous.key", keys.secret, 0o600)
     first = keys.first_public or keys.server_public
-    _publish(key_dir, replace(keys, server_public=public, previous_public=keys.server_public, first_public=first))
+    keys = replace(keys, previous_public=keys.server_public, previous_secret=keys.secret, first_public=first)
+    _publish(key_dir, replace(keys, server_public=public, cluster_secret=secret))
     replace_file(key_dir / "cluster.key", secret, 0o600)
 
 
 def retire(key_dir: Path) -> None:
     """End the validity of the previous key."""
-    _publish(key_dir, replace(master_keys(key_dir), previous_public=None))
-    try:
-        (key_dir / "previous.key").unlink(missing_ok=True)
-    except OSError as error:
-        raise SecurityError(f"{key_dir / 'previous.key'} cannot be removed: {error.strerror}") from error
+    _publish(key_dir, replace(master_keys(key_dir), previous_public=None, previous_secret=None))
+    _remove(key_dir / "previous.key")
 
 
 def create_agent_key(key_dir: Path, host: str, target: Path) -> None:
     """Make the key directory `target` for the agents that advertise `host`, and admit its key in `key_dir`, in place of
     that host's earlier key."""
     keys = master_keys(key_dir)
-    if not _HOST(host):
-        raise SecurityError(f"host: {host!r} is not an IP address or a host name; give the one in the agent's address")
-    make_private_directory(target)
-    if any(target.iterdir()):
-        raise SecurityError(f"{target} is not empty; name a new directory")
+    _prepare(host, target)
     if keys.agents_secret is None:
         public, secret = zmq.curve_keypair()
         replace_file(key_dir / "agents.key", secret, 0o600)
@@ -69,15 +73,72 @@ def create_agent_key(key_dir: Path, host: str, target: Path) -> None:
     replace_file(target / "agent.key", secret, 0o600)
     replace_file(target / "agents.key", keys.agents_secret, 0o600)
     _publish(target, keys)
-    for directory in (key_dir, target):
-        (directory / "authorized").mkdir(mode=0o700, exist_ok=True)
-    for path in (key_dir / "authorized").iterdir():
-        if path.suffix in CLIENT_SUFFIXES:
-            replace_file(target / "authorized" / path.name, path.read_bytes().strip(), 0o600)
+    _copy_authorized(key_dir, target, CLIENT_SUFFIXES)
     replace_file(key_dir / "authorized" / f"{host}{AGENT_SUFFIX}", public, 0o600)
 
 
+def create_master_key(key_dir: Path, host: str, target: Path) -> None:
+    """Make the key directory `target` for the master on `host`, and list its key in `cluster.pub`, in place of that
+    host's earlier key."""
+    keys = master_keys(key_dir)
+    others = tuple(one for one in keys.masters if one.host != host)
+    if len(others) >= MAX_MASTER_KEYS:
+        raise SecurityError(f"{len(others)} masters have keys; remove unused ones with `mesos-actor keys revoke`")
+    _prepare(host, target)
+    public, secret = zmq.curve_keypair()
+    keys = replace(keys, masters=(*others, MasterKey(host, public, b"")))
+    replace_file(target / "master.key", secret, 0o600)
+    _publish(target, keys)
+    _copy_authorized(key_dir, target, (*CLIENT_SUFFIXES, AGENT_SUFFIX, ".sasl"))
+    _publish(key_dir, keys)
+
+
+def revoke(key_dir: Path, host: str) -> list[str]:
+    """Withdraw the keys of the master and of the agents on `host`. Returns the files that changed or were removed."""
+    keys, changed = master_keys(key_dir), []
+    others = tuple(one for one in keys.masters if one.host != host)
+    if others != keys.masters:
+        _publish(key_dir, replace(keys, masters=others))
+        changed.append("cluster.pub")
+    name = f"authorized/{host}{AGENT_SUFFIX}"
+    if _HOST(host) and (key_dir / name).exists():
+        _remove(key_dir / name)
+        changed.append(name)
+    if not changed:
+        raise SecurityError(f"host: {host!r} has no key of its own in {key_dir}; see cluster.pub and authorized/")
+    return changed
+
+
+def _prepare(host: str, target: Path) -> None:
+    if not _HOST(host):
+        raise SecurityError(f"host: {host!r} is not an IP address or a host name; give the one in its address")
+    make_private_directory(target)
+    if any(target.iterdir()):
+        raise SecurityError(f"{target} is not empty; name a new directory")
+
+
+def _copy_authorized(key_dir: Path, target: Path, suffixes: tuple[str, ...]) -> None:
+    for directory in (key_dir, target):
+        (directory / "authorized").mkdir(mode=0o700, exist_ok=True)
+    for path in (key_dir / "authorized").iterdir():
+        if path.suffix in suffixes:
+            replace_file(target / "authorized" / path.name, path.read_bytes().strip(), 0o600)
+
+
+def _remove(path: Path) -> None:
+    try:
+        path.unlink(missing_ok=True)
+    except OSError as error:
+        raise SecurityError(f"{path} cannot be removed: {error.strerror}") from error
+
+
 def _publish(key_dir: Path, keys: Keys) -> None:
+    """Write `cluster.pub`. It carries the keys of the secrets to the masters, so a rotation copies only this file."""
+    from nacl.public import PublicKey, SealedBox
+
     others = ((b"previous", keys.previous_public), (b"agents", keys.agents_public), (b"first", keys.first_public))
-    lines = (keys.server_public, *(b"%b %b" % (name, key) for name, key in others if key is not None))
+    lines = [keys.server_public, *(b"%b %b" % (name, key) for name, key in others if key is not None)]
+    for one in keys.masters:
+        sealed = SealedBox(PublicKey(z85.decode(one.public))).encrypt(b"".join(keys.sealing_keys))
+        lines.append(b"master %b %b %b" % (one.public, one.host.encode(), sealed.hex().encode()))
     replace_file(key_dir / "cluster.pub", b"\n".join(lines), 0o644)

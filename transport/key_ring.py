@@ -1,4 +1,4 @@
-"""The keys that a process trusts now. They follow its key directory, so a rotation needs no coordinated restart."""
+"""The keys that a process trusts now. They follow its key directory, so a rotation needs no restart."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ import zmq
 from mesos_actor.protocol.errors import SecurityError
 from mesos_actor.protocol.ids import Address, Node, Principal, host_of
 from mesos_actor.protocol.ownership import AGENT_PRINCIPAL
-from mesos_actor.transport.security import CLUSTER, Keys, load_keys
+from mesos_actor.transport.security import CLUSTER, Keys, load_keys, with_published
 
-_FILES = ("cluster.pub", "cluster.key", "previous.key", "agents.key")
+_FILES = ("cluster.pub", "cluster.key", "previous.key", "master.key", "agent.key", "agents.key")
 
 
 class Handshake(NamedTuple):
@@ -31,48 +31,59 @@ def agent_at(node: Node) -> Principal:
 
 
 class KeyRing:
-    """`keys` are the latest that were loaded. A listening socket keeps the key that it was opened with."""
+    """`keys` are the latest that were loaded."""
 
     def __init__(self, keys: Keys, report_bad: Callable[[SecurityError], None]) -> None:
         self.keys = keys
         self._report_bad = report_bad
         self._stamp: list[object] = []
+        if keys.published is not None:
+            self.refresh()
 
     def refresh(self) -> bool:
         """Load the directory again if its files have changed, and return whether the keys have. While it is unusable,
         as in the middle of a copy, the old keys stay."""
         before = self.keys
-        if before.directory is not None and (stamp := _stamp(before.directory)) != self._stamp:
+        directory, published = before.directory, before.published
+        files = [directory / name for name in _FILES] if directory else [published] if published else []
+        if (stamp := _stamp(files)) != self._stamp:
             self._stamp = stamp
             try:
-                self.keys = load_keys(before.directory)
+                if directory is not None:
+                    self.keys = load_keys(directory)
+                elif published is not None and any(stamp):
+                    self.keys = with_published(before, published)
             except SecurityError as error:
                 self._report_bad(error)
         return self.keys != before
 
     def is_cluster(self, public_key: bytes) -> bool:
-        """Whether this is a valid key of the cluster."""
-        return public_key in (self.keys.server_public, self.keys.previous_public)
+        """Whether this is a valid key of the cluster or of a master."""
+        keys = self.keys
+        return public_key in (keys.server_public, keys.previous_public, *(one.public for one in keys.masters))
 
     def handshakes(self, node: Node, may_be_agent: bool) -> list[Handshake]:
         """The ways to connect to `node`, in the order in which they are tried."""
         keys = self.keys
-        found = [Handshake(keys.server_public, CLUSTER, keys.public, keys.secret)]
+        masters = [(one.host, Handshake(one.public, CLUSTER, keys.public, keys.secret)) for one in keys.masters]
+        host = host_of(Address(f"{node}/"))
+        found = [way for listed, way in masters if listed == host]
+        found.append(Handshake(keys.server_public, CLUSTER, keys.public, keys.secret))
         if keys.previous_public is not None:
             # A peer that listens with the previous key may not know the new one yet.
             secret = keys.previous_secret or keys.secret
             found.append(Handshake(keys.previous_public, CLUSTER, zmq.curve_public(secret), secret))
         if may_be_agent and keys.agents_public is not None:
             found.append(Handshake(keys.agents_public, agent_at(node), keys.public, keys.secret))
-        return found
+        return found + [way for listed, way in masters if listed != host]  # a host may have several names
 
 
-def _stamp(directory: Path) -> list[object]:
+def _stamp(files: list[Path]) -> list[object]:
     """Changes with the key files."""
     stamps: list[object] = []
-    for name in _FILES:
+    for path in files:
         try:
-            found = (directory / name).stat()
+            found = path.stat()
             stamps.append((found.st_ino, found.st_ctime_ns))
         except OSError:
             stamps.append(None)

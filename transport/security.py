@@ -8,12 +8,13 @@ A key directory (mode 0700) holds 40-character Z85 keys:
     client.pub           its public half, for the operator to put under `authorized/` of masters and agents
     authorized/<n>.pub   clients that may connect, as principal <n>
     previous.key         during a rotation (key_files.py), the cluster's former secret, which is still valid
+    master.key           instead of cluster.key, for one master; cluster.pub lists its public half
     agent.key            instead of cluster.key, for the agents of one host
     agents.key           with which all such agents listen; it proves nothing else
     authorized/<h>.agent the public half of host <h>'s agent.key, which connects as principal agent:<h>
 
-An executor gets a key of its own, derived from its agent's secret and its container's id, so that an agent needs to
-store nothing to recognise it after a restart.
+An executor gets a key of its own, derived from a secret of its agent and its container's id, so that an agent needs to
+store nothing for each executor to recognise it after a restart.
 """
 
 from __future__ import annotations
@@ -50,6 +51,16 @@ MAX_AUTHORIZED_KEYS = 10_000
 
 AGENT_SUFFIX = ".agent"
 _KEY_LENGTH = 40
+_SEALING_KEY_BYTES = 32
+
+
+class MasterKey(msgspec.Struct, frozen=True):
+    """A master's own key, as `cluster.pub` lists it."""
+
+    host: str
+    public: bytes
+    sealed: bytes
+    """The cluster's `sealing_keys`, encrypted for this master, in hex."""
 
 
 class Keys(msgspec.Struct, frozen=True):
@@ -60,7 +71,7 @@ class Keys(msgspec.Struct, frozen=True):
     public: bytes
     secret: bytes
     cluster_secret: bytes | None = None
-    """Held by masters and agents; None for clients and executors, which cannot listen."""
+    """Held by masters and agents without keys of their own."""
     authorized: Path | None = None
     """The directory of the clients' public keys, read again when it changes."""
     directory: Path | None = None
@@ -73,16 +84,46 @@ class Keys(msgspec.Struct, frozen=True):
     agents_secret: bytes | None = None
     first_public: bytes | None = None
     """After a rotation, the cluster's first key. It is not valid, and only names the cluster."""
+    masters: tuple[MasterKey, ...] = ()
+    """The masters that have their own keys."""
+    master_secret: bytes | None = None
+    """This master's own key."""
+    published: Path | None = None
+    """For a process without a key directory: a file like `cluster.pub` that overrides the public keys if it exists."""
 
     @property
     def listener_secret(self) -> bytes | None:
-        """The secret with which this process listens; None if it cannot listen."""
-        return self.cluster_secret or self.agents_secret
+        """The secret with which this process listens; None if it cannot listen. During a rotation it is the previous
+        key, which all peers know."""
+        return self.master_secret or self.previous_secret or self.cluster_secret or self.agents_secret
+
+    @property
+    def is_master(self) -> bool:
+        """Whether a master can run with these keys."""
+        return bool(self.master_secret or self.cluster_secret)
 
     @property
     def cluster_secrets(self) -> tuple[bytes, ...]:
         """The cluster's valid secrets that this process has, the current one first."""
         return tuple(filter(None, (self.cluster_secret, self.previous_secret)))
+
+    @property
+    def sealing_keys(self) -> tuple[bytes, ...]:
+        """The valid keys that encrypt tasks' secrets, the current one first. They do not reveal the cluster's key, so a
+        master with its own key may have them. Raises SecurityError."""
+        if self.master_secret is None:
+            digests = (hashlib.blake2b(key=one, digest_size=_SEALING_KEY_BYTES) for one in self.cluster_secrets)
+            return tuple(one.digest() for one in digests)
+        from nacl.exceptions import CryptoError
+        from nacl.public import PrivateKey, SealedBox
+
+        sealed = next((one.sealed for one in self.masters if one.public == self.public), b"")
+        try:
+            data = SealedBox(PrivateKey(z85.decode(self.secret))).decrypt(bytes.fromhex(sealed.decode()))
+        except (CryptoError, ValueError) as error:
+            fix = "copy it from the directory of cluster.key, or make a new key with `mesos-actor keys master`"
+            raise SecurityError(f"cluster.pub in {self.directory} does not admit master.key: {fix}") from error
+        return tuple(data[at : at + _SEALING_KEY_BYTES] for at in range(0, len(data), _SEALING_KEY_BYTES))
 
     @property
     def fingerprint(self) -> str:
@@ -131,7 +172,7 @@ def user_key(key_dir: Path | None = None) -> Keys:
     Safe for concurrent processes: the first to link its file into place wins, and the others read that file.
     """
     where = key_dir or user_key_dir()
-    if not any((where / name).exists() for name in ("client.key", "agent.key", "cluster.key")):
+    if not any((where / name).exists() for name in ("client.key", "agent.key", "master.key", "cluster.key")):
         make_private_directory(where)
         _create_file(where / "cluster.key", zmq.curve_keypair()[1], 0o600)
     if (where / "cluster.key").exists():
@@ -158,6 +199,12 @@ def load_keys(key_dir: Path) -> Keys:
     _check_private(key_dir)
     if (key_dir / "cluster.key").exists():
         return _master_keys(key_dir)
+    if (key_dir / "master.key").exists():
+        secret = _read_secret(key_dir / "master.key")
+        keys = Keys(b"", zmq.curve_public(secret), secret, None, key_dir / "authorized", key_dir, master_secret=secret)
+        keys = with_published(keys, key_dir / "cluster.pub")
+        _ = keys.sealing_keys  # raises unless cluster.pub admits this key
+        return keys
     is_agent = (key_dir / "agent.key").exists()
     for name, fix in (
         (
@@ -169,7 +216,7 @@ def load_keys(key_dir: Path) -> Keys:
         if not (key_dir / name).exists():
             raise SecurityError(f"{key_dir / name} is missing: {fix}")
     secret = _read_secret(key_dir / ("agent.key" if is_agent else "client.key"))
-    keys = _with_published(Keys(b"", zmq.curve_public(secret), secret, directory=key_dir), key_dir / "cluster.pub")
+    keys = with_published(Keys(b"", zmq.curve_public(secret), secret, directory=key_dir), key_dir / "cluster.pub")
     if not is_agent:
         return keys
     return replace(keys, authorized=key_dir / "authorized", agents_secret=_read_secret(key_dir / "agents.key"))
@@ -181,7 +228,7 @@ def _master_keys(key_dir: Path) -> Keys:
     keys = Keys(public, public, secret, secret, key_dir / "authorized", key_dir)
     if not published.exists():
         return keys
-    keys = _with_published(keys, published)
+    keys = with_published(keys, published)
     if public == keys.previous_public:  # a rotation, or the copy of its files, has stopped halfway
         return replace(keys, server_public=public, previous_public=None)
     if keys.server_public != public:
@@ -195,27 +242,36 @@ def _master_keys(key_dir: Path) -> Keys:
     return keys
 
 
-def _with_published(keys: Keys, path: Path) -> Keys:
-    """Add the public keys of a `cluster.pub`: the cluster's, and then lines `NAME KEY`."""
+def with_published(keys: Keys, path: Path) -> Keys:
+    """Return `keys` with the public keys of a `cluster.pub`: the cluster's, and then lines `NAME KEY` and
+    `master KEY HOST SEALED`. Raises SecurityError."""
     current, *lines = _read_file(path).splitlines() or [b""]
-    named = {name: _checked_key(path, key) for name, _, key in (line.strip().partition(b" ") for line in lines)}
+    named: dict[bytes, bytes] = {}
+    masters = []
+    for line in lines:
+        name, key, host, sealed, *_ = *line.split(), b"", b"", b"", b""
+        named[name] = _checked_key(path, key)
+        if name == b"master":
+            masters.append(MasterKey(host.decode(errors="replace"), key, sealed))
     return replace(
         keys,
         server_public=_checked_key(path, current.strip()),
         previous_public=named.get(b"previous"),
         agents_public=named.get(b"agents"),
         first_public=named.get(b"first"),
+        masters=tuple(masters),
     )
 
 
-def executor_keys(keys: Keys, container_id: ContainerId) -> Keys:
-    """The keys of the executor in `container_id`: the same each time they are asked for.
+def executor_keys(keys: Keys, container_id: ContainerId, seed: bytes = b"") -> Keys:
+    """The keys of the executor in `container_id`: the same each time they are asked for. They are derived from the
+    secret `seed` (Z85), or without one from the agent's key, which a rotation changes.
 
     Raises SecurityError when `keys` are a client's.
     """
     if keys.listener_secret is None:
         raise SecurityError("only a holder of cluster.key can make a key for an executor")
-    digest = hashlib.blake2b(b"executor" + container_id.encode(), key=z85.decode(keys.secret), digest_size=32)
+    digest = hashlib.blake2b(b"executor" + container_id.encode(), key=z85.decode(seed or keys.secret), digest_size=32)
     scalar = bytearray(digest.digest())
     scalar[0] &= 248  # Curve25519's form of a secret (RFC 7748, section 5)
     scalar[31] = (scalar[31] & 127) | 64
@@ -285,6 +341,13 @@ def _check_private(path: Path) -> None:
         raise SecurityError(f"{path} is open to others (mode {mode:04o}): chmod {fix} {path}")
     if found.st_uid not in (os.geteuid(), 0):
         raise SecurityError(f"{path} belongs to user {found.st_uid}: it must be yours (chown {os.geteuid()} {path})")
+
+
+def read_or_create_secret(path: Path) -> bytes:
+    """Return the secret key in `path`, after creating a random one if the file is missing. Raises SecurityError."""
+    if not path.exists():
+        _create_file(path, zmq.curve_keypair()[1], 0o600)
+    return _read_secret(path)
 
 
 def make_private_directory(path: Path) -> None:

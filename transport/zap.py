@@ -49,14 +49,17 @@ class Authenticator:
     ) -> None:
         """`on_changed` is called when keys may have been revoked."""
         self._ring = ring
-        self._keys = keys = ring.keys
+        keys = ring.keys
+        self._directory = keys.authorized
         self._max_executors = max_executors
         self._counters = counters
         self._report = report
         self._on_changed = on_changed
         #: Public key -> container, and the other way round.
         self._executors: dict[bytes, ContainerId] = {}
-        self._public_keys: dict[ContainerId, bytes] = {}
+        self._public_keys: dict[ContainerId, set[bytes]] = {}
+        #: Those that are derived from the process's own key.
+        self._unseeded: set[bytes] = set()
         #: Public key -> client, as the directory was at `_authorized_stamp`.
         self._authorized: dict[bytes, Principal] = {}
         self._authorized_stamp = 0
@@ -78,24 +81,30 @@ class Authenticator:
         self._loop.call_soon(self._drain_again)
         self._check = self._loop.call_later(_CHECK_S, self._check_authorized)
 
-    def authorize_executor(self, container_id: ContainerId) -> Keys:
-        """Let the executor of `container_id` connect, as principal `executor:<container_id>`; returns its keys.
-
-        Raises SecurityError past the bound.
-        """
-        keys = executor_keys(self._keys, container_id)
-        if keys.public not in self._executors and len(self._executors) >= self._max_executors:
-            raise SecurityError(f"{len(self._executors)} executors hold a key already (max_executor_keys)")
+    def authorize_executor(self, container_id: ContainerId, seed: bytes) -> Keys:
+        """Let the executor of `container_id` connect, as principal `executor:<container_id>`; returns its keys, which
+        `executor_keys` derives from `seed`. Raises SecurityError past the bound."""
+        keys = executor_keys(self._ring.keys, container_id, seed)
+        if container_id not in self._public_keys and len(self._public_keys) >= self._max_executors:
+            raise SecurityError(f"{len(self._public_keys)} executors hold a key already (max_executor_keys)")
         self._executors[keys.public] = container_id
-        self._public_keys[container_id] = keys.public
+        self._public_keys.setdefault(container_id, set()).add(keys.public)
+        if not seed:
+            self._unseeded.add(keys.public)
         return keys
 
     def revoke_executor(self, container_id: ContainerId) -> bool:
         """Refuse the executor of `container_id` from now on. False: it had no key."""
-        public = self._public_keys.pop(container_id, None)
-        if public is not None:
-            del self._executors[public]
-        return public is not None
+        publics = self._public_keys.pop(container_id, set())
+        for public in publics:
+            self._executors.pop(public, None)
+        self._unseeded -= publics
+        return bool(publics)
+
+    def revoke_unseeded(self) -> None:
+        """Refuse the executors' keys that a holder of this process's former key could derive."""
+        while self._unseeded:
+            del self._executors[self._unseeded.pop()]
 
     def principal_of(self, public_key: bytes) -> Principal | None:
         """The principal of this key (Z85); None if unknown."""
@@ -121,7 +130,7 @@ class Authenticator:
 
     def _reload(self) -> None:
         """Reload the key directory if it has changed."""
-        directory, began_s = self._keys.authorized, self._loop.time()
+        directory, began_s = self._directory, self._loop.time()
         if directory is None or began_s < self._next_scan_s:
             return
         stamp = _stamp(directory)

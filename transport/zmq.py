@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 
 import zmq
 
@@ -29,12 +30,13 @@ from mesos_actor.transport.security import Keys
 from mesos_actor.transport.settings import LISTENER_INTERVALS, TransportSettings
 from mesos_actor.transport.transport import Deliver, LinkLost
 from mesos_actor.transport.zap import Authenticator, Report
-from mesos_actor.transport.zmq_links import Connection, empty_frame, is_dialable
+from mesos_actor.transport.zmq_links import Connection, Connections, empty_frame, is_dialable
 from mesos_actor.transport.zmq_receiving import ReceivingHalf
 from mesos_actor.transport.zmq_sending import REVOKED
 from mesos_actor.transport.zmq_sockets import Listener, peer_address
 
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
+_REKEY_RETRY_S = 1.0
 _PROVE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
 
 
@@ -70,8 +72,11 @@ class ZmqTransport(ReceivingHalf):
         super().__init__(
             security, on_deliver, on_link_lost, settings or TransportSettings(), clock or SystemClock(), report
         )
+        self.key_watchers: list[Callable[[Keys], None]] = []
+        """Are called with the new keys when the key directory has changed, before any link ends because of that."""
         self._unproven = []
         limit = descriptors.limit() // (2 if behind else 1)  # the relay has our limit but needs two per connection
+        self._descriptor_limit = limit
         self._handshakes = Handshakes(limit)
         self._max_connections = min(self._settings.max_connections, limit * 3 // 4)
         self._intake = Intake()
@@ -105,16 +110,47 @@ class ZmqTransport(ReceivingHalf):
                 self._report_to,
                 self._review_keys,
             )
-        self._listener = Listener(
+        self._endpoint = behind or listen
+        self._listener = self._new_listener()
+        self.node = Node(f"tcp://{advertise_host or host}:{self._listener.port or port}")
+
+    def _new_listener(self, inherited: int = -1) -> Listener:
+        return Listener(
             self._context,
             self._loop,
-            behind or listen,
+            self._endpoint,
             self._keys,
             self._settings,
             self._on_listener_event,
             self._on_router_readable,
+            inherited,
         )
-        self.node = Node(f"tcp://{advertise_host or host}:{self._listener.port or port}")
+
+    def _use_new_keys(self) -> None:
+        """Follow the key ring. A CURVE socket has one key, so a new listening key ends all inbound connections."""
+        if self._ring is None:
+            return
+        keys = self._ring.keys
+        if keys != self._keys:
+            self._keys = keys
+            for watcher in self.key_watchers:
+                watcher(keys)
+        if self._listener is None or keys.listener_secret in (None, self._listener.secret):
+            return
+        assert self._authenticator is not None
+        try:
+            descriptor = self._listener.release()
+        except OSError as error:
+            self._count("new_key_not_used", error=str(error))
+            self._loop.call_later(_REKEY_RETRY_S, self._review_keys)
+            return
+        ended, self._connections, self._unproven = self._connections.all(), Connections(), []
+        self._handshakes = Handshakes(self._descriptor_limit)
+        self._authenticator.revoke_unseeded()
+        self._listener = self._new_listener(descriptor)
+        for connection in ended:
+            self._forget(connection)
+        self._report_to("listening_with_new_key", {"connections_closed": len(ended)})
 
     def watch(self, node: Node) -> None:
         if self._closed or node in ("", self.node):
@@ -162,9 +198,10 @@ class ZmqTransport(ReceivingHalf):
         link = self._links.get(node)
         return 0 if link is None else link.queued_messages
 
-    def cluster_secrets(self) -> tuple[bytes, ...]:
-        """The cluster's valid secret keys that this process has now, the current one first."""
-        return () if self._ring is None else self._ring.keys.cluster_secrets
+    @property
+    def keys(self) -> Keys | None:
+        """The keys that this process uses now; None without security."""
+        return self._keys
 
     def origin_of(self, node: Node) -> str:
         link = self._links.get(node)
@@ -172,14 +209,15 @@ class ZmqTransport(ReceivingHalf):
             return ""
         return peer_address(link.route.descriptor)
 
-    def authorize_executor(self, container_id: ContainerId) -> Keys | None:
+    def authorize_executor(self, container_id: ContainerId, seed: bytes = b"") -> Keys | None:
         """Let the executor of that container connect as `executor:<container id>`; returns its keys, None when
-        security is off. Raises SecurityError past the bound or when we do not listen."""
+        security is off. Keys from a `seed` outlive a rotation. Raises SecurityError past the bound or when we do not
+        listen."""
         if self._keys is None:
             return None
         if self._authenticator is None:
             raise SecurityError("a process that does not listen cannot admit an executor")
-        return self._authenticator.authorize_executor(container_id)
+        return self._authenticator.authorize_executor(container_id, seed)
 
     def set_temporary_key(self, public_key: bytes, principal: Principal | None) -> None:
         """Let the holder of this key (Z85) connect as `principal`. None refuses its future connections."""

@@ -175,10 +175,14 @@ class ReceivingHalf(IntakePart):
             self._finish_closing_soon()
             return
         for connection in self._connections.take_closed():
-            link, connection.link = connection.link, None
-            if link is not None and link.route is connection:
-                link.route = None
-                self._lose(link, "disconnected")
+            self._forget(connection)
+
+    def _forget(self, connection: Connection) -> None:
+        """End the link of a connection that is closed."""
+        link, connection.link = connection.link, None
+        if link is not None and link.route is connection:
+            link.route = None
+            self._lose(link, "disconnected")
 
     def _on_router_readable(self) -> None:
         if not self._unread:  # see `_on_dialled_readable`

@@ -98,6 +98,9 @@ class SendingHalf(ABC):
     def _on_ended(self, connection: Connection) -> None: ...
 
     @abstractmethod
+    def _use_new_keys(self) -> None: ...
+
+    @abstractmethod
     def _sweep_later(self) -> None: ...
 
     @abstractmethod
@@ -204,6 +207,7 @@ class SendingHalf(ABC):
         """End the connections, in both directions, whose keys are no longer valid."""
         if self._closed:
             return
+        self._use_new_keys()
         for connection in self._connections.all():
             if connection.link is not None and not self._is_valid(connection):
                 self._refuse(connection, REVOKED)

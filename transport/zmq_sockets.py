@@ -194,9 +194,15 @@ class Listener:
         settings: TransportSettings,
         on_event: Callable[[int, int], None],
         on_readable: Callable[[], None],
+        inherited: int = -1,
     ) -> None:
-        """Raises ConfigError, naming address and fix, when we cannot listen there."""
+        """`inherited` is a descriptor from `release`, to listen on instead of a new one. Raises ConfigError, naming
+        address and fix, when we cannot listen there."""
         self._loop = loop
+        self._on_event = on_event
+        self._listening = -1
+        #: The secret key with which it listens; None without security.
+        self.secret = None if keys is None else keys.listener_secret
         #: Connections that are about to be shut down.
         self._hung_up: set[standard_socket.socket] = set()
         self.socket = context.socket(zmq.ROUTER)
@@ -214,7 +220,9 @@ class Listener:
             self.socket.curve_secretkey = keys.listener_secret
             self.socket.zap_domain = b"mesos-actor"  # makes ZeroMQ require a ZAP reply: default deny
         # Start the monitor before binding, so that it misses no connection.
-        self.monitor = Monitor(context, loop, self.socket, "listener", on_event, _EVENTS | zmq.EVENT_ACCEPTED)
+        events = _EVENTS | zmq.EVENT_ACCEPTED | zmq.EVENT_LISTENING
+        self.monitor = Monitor(context, loop, self.socket, f"listener-{os.urandom(8).hex()}", self._take_event, events)
+        self.socket.use_fd = inherited
         try:
             self.socket.bind(listen)
         except zmq.ZMQError as error:
@@ -228,6 +236,21 @@ class Listener:
         self._descriptor = self.socket.fileno()
         self._loop.add_reader(self._descriptor, on_readable)
         self._loop.call_soon(on_readable)
+
+    def _take_event(self, event: int, descriptor: int) -> None:
+        if event == zmq.EVENT_LISTENING:
+            self._listening = descriptor
+        else:
+            self._on_event(event, descriptor)
+
+    def release(self) -> int:
+        """Close all connections, and return a descriptor that still listens, so that no other process can take the
+        port. Raises OSError, and then closes nothing."""
+        self.monitor.drain()
+        descriptor = reserved(lambda: os.dup(self._listening))
+        os.set_blocking(descriptor, False)  # for a moment two ZeroMQ listeners accept from it
+        self.close(0)
+        return descriptor
 
     def hang_up(self, descriptor: int, is_still: Callable[[], bool], after_s: float) -> None:
         """Shut down a connection after `after_s`, leaving time to send a notice. ZeroMQ has no call for this.

@@ -9,7 +9,7 @@ from mesos_actor.protocol.messages.registry import SecretRecord
 from mesos_actor.protocol.messages.secrets import SecretValue
 
 ClusterKeys = Callable[[], Sequence[bytes]]
-"""Returns the cluster's valid secret keys, the current one first; none in a cluster without keys."""
+"""Returns the valid keys for secrets, the current one first; none in a cluster without keys."""
 MAX_LAUNCH_BYTES = 2 << 20
 """The secrets of the tasks that are sent to an agent in one message."""
 _ID_BYTES = 8

@@ -28,7 +28,7 @@ class Secrets:
         self.replies = tables.replies
         self.timers = tables.timers
         self.registry = registry
-        #: The secrets of earlier terms that may be encrypted with the previous key.
+        #: The secrets that may be encrypted with the previous key.
         self._unchecked: list[str] = []
 
     @handles(PutSecret, RemoveSecret, sender=Sender.OWNER)
@@ -82,9 +82,15 @@ class Secrets:
             self._unchecked.append(record.path)
             self.timers.arm(ctx, "reseal", 0)
 
+    def check_all(self, ctx: Context) -> None:
+        """During a rotation, begin to encrypt all secrets with the current key."""
+        if len(self.store.keys()) > 1 and self.store.records:
+            self._unchecked = list(self.store.records)
+            self.timers.arm(ctx, "reseal", 0)
+
     @timer("reseal")
     def reseal(self, ctx: Context, _rest: str) -> None:
-        """Encrypt the next secret with the current key. A rotation restarts every master, so a new term does this."""
+        """Encrypt the next secret with the current key."""
         if self.registry.pending.about("reseal") is not None:
             return
         record = self.store.records.get(self._unchecked[-1])

@@ -46,6 +46,8 @@ RECORD_AFTER_US = 10 * SECOND_US
 """Delay before a failover deadline is persisted: most frameworks find a new leader sooner, and cost no write."""
 RETRY_US = SECOND_US
 """Retry interval for a write about a framework that cannot be proposed now."""
+NEW_KEYS_GRACE_US = 30 * SECOND_US
+"""The least failover timeout during a rotation of the cluster's key, and for this long after any change of the keys."""
 
 
 class Frameworks:
@@ -77,6 +79,7 @@ class Frameworks:
         self.offers = offers
         self.reconciling = reconciling
         self.removals = removals
+        self._new_keys_until_us = 0
 
     @recovers(FrameworkRecord)
     def framework_recovered(self, ctx: Context, record: FrameworkRecord) -> None:
@@ -292,6 +295,10 @@ class Frameworks:
         for framework in list(self.cluster.frameworks_on.get(node, ())):
             self.disconnect(ctx, framework)
 
+    def expect_reconnections(self, ctx: Context) -> None:
+        """The keys have changed. That ends links, so frameworks without a failover timeout also get time to return."""
+        self._new_keys_until_us = ctx.now_us + NEW_KEYS_GRACE_US
+
     def disconnect(self, ctx: Context, framework: FrameworkEntry) -> None:
         """End the framework's connection and start its failover timeout."""
         self.offers.rescind_silently(framework)
@@ -306,7 +313,10 @@ class Frameworks:
 
     def _start_failover(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Start the failover timeout: persist the deadline, or remove the framework."""
-        framework.deadline_us = ctx.now_us + framework.info.failover_timeout_ms * 1_000
+        timeout_us = framework.info.failover_timeout_ms * 1_000
+        if ctx.now_us < self._new_keys_until_us or len(self.cluster.secrets.keys()) > 1:
+            timeout_us = max(timeout_us, NEW_KEYS_GRACE_US)
+        framework.deadline_us = ctx.now_us + timeout_us
         self.cluster.changes.note(("framework", framework.framework_id))
         subject = ("framework", framework.framework_id)
         if framework.info.failover_timeout_ms > 0 and self.registry.pending.about(subject) is None:

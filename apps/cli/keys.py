@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -21,8 +22,8 @@ MAX_LISTED = 20
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands."""
-    group = typer.Typer(help="Rotate the cluster's key, and make keys for agents.", no_args_is_help=True)
-    for command in (rotate, retire, agent):
+    group = typer.Typer(help="Rotate the cluster's key, and make keys for masters and agents.", no_args_is_help=True)
+    for command in (rotate, retire, master, agent, revoke):
         group.command()(command)
     app.add_typer(group, name="keys")
 
@@ -40,9 +41,8 @@ def rotate(key_dir: KeyDir = "") -> None:
     key_files.rotate(directory := _directory(key_dir))
     print(
         f"{directory} has a new cluster key, and the previous one is still valid. Next:\n"
-        "1. Copy the directory to all hosts that have cluster.key, and cluster.pub to other agents and to clients.\n"
-        "2. Restart the masters, and the agents that have cluster.key, one at a time.\n"
-        "3. Run: mesos-actor keys retire"
+        "1. Copy the directory to all hosts that have cluster.key, and cluster.pub to other hosts and to clients.\n"
+        "2. Run: mesos-actor keys retire"
     )
 
 
@@ -64,44 +64,56 @@ def retire(
         cluster = (masters, key_dir, False, timeout)
         agents = [row["address"] for row in query(*cluster, "agents", {"state": "active"})]
         nodes = list(dict.fromkeys(map(node_of, (*credentials(masters, key_dir)[0], *agents))))
-        if old := asyncio.run(_with_previous_key(nodes, keys, timeout)):
-            fail(f"{len(old)} processes still listen with the previous key; restart {', '.join(old[:MAX_LISTED])}")
+        if old := asyncio.run(_without_new_key(nodes, keys, timeout)):
+            fail(f"{len(old)} processes do not know the new key yet; copy the files to {', '.join(old[:MAX_LISTED])}")
         if secrets := query(*cluster, "secrets", {"key": "previous"}):
             fail(f"{len(secrets)} secrets are not encrypted with the new key yet; try again in a moment")
     key_files.retire(directory)
-    print(f"the previous key is retired; copy {directory} and cluster.pub as before, and delete previous.key there")
+    print(
+        f"the previous key is retired; copy {directory / 'cluster.pub'} to the masters, then to agents and clients, "
+        "and delete previous.key there"
+    )
 
 
-async def _with_previous_key(nodes: list[Node], keys: Keys, timeout_s: float) -> list[Node]:
-    """The nodes that complete a handshake for the previous key."""
+async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> list[Node]:
+    """The nodes that refuse the cluster's new key."""
     import zmq
 
-    from mesos_actor.transport.key_ring import KeyRing
+    from mesos_actor.transport.key_ring import Handshake, KeyRing
     from mesos_actor.transport.settings import TransportSettings
     from mesos_actor.transport.zmq_sockets import Dialled
 
     loop, room, ring = asyncio.get_running_loop(), asyncio.Semaphore(PROBES_AT_ONCE), KeyRing(keys, print)
 
-    async def answers(number: int, node: Node) -> bool:
+    numbers = itertools.count()
+
+    async def outcome(node: Node, way: Handshake) -> int | None:
+        events: asyncio.Queue[int] = asyncio.Queue()
+        settings, number = TransportSettings(), next(numbers)
+        dialled = Dialled(context, loop, node, way, settings, number, lambda _, one: events.put_nowait(one), _discard)
+        try:
+            return await asyncio.wait_for(events.get(), timeout_s)
+        except TimeoutError:
+            return None
+        finally:
+            dialled.close(0)
+
+    async def refuses(node: Node) -> bool:
         async with room:
-            events: asyncio.Queue[int] = asyncio.Queue()
-            way = ring.handshakes(node, may_be_agent=False)[1]
-            dialled = Dialled(
-                context, loop, node, way, TransportSettings(), number, lambda _, one: events.put_nowait(one), _discard
-            )
-            try:
-                return await asyncio.wait_for(events.get(), timeout_s) == zmq.EVENT_HANDSHAKE_SUCCEEDED
-            except TimeoutError:
-                return False  # it is down, and will start with the new key
-            finally:
-                dialled.close(0)
+            for way in ring.handshakes(node, may_be_agent=True):
+                event = await outcome(node, way._replace(public=keys.public, secret=keys.secret))
+                if event is None:
+                    print(f"{node} does not answer; it needs the new files before it starts again")
+                if event in (None, zmq.EVENT_HANDSHAKE_SUCCEEDED):
+                    return False
+            return True
 
     def _discard(dialled: Dialled) -> None:
         if not dialled.socket.closed:
             dialled.socket.getsockopt(zmq.EVENTS)  # resets the descriptor
 
     with zmq.Context() as context:
-        found = await asyncio.gather(*(answers(number, node) for number, node in enumerate(nodes)))
+        found = await asyncio.gather(*(refuses(node) for node in nodes))
     return [node for node, is_old in zip(nodes, found, strict=True) if is_old]
 
 
@@ -118,3 +130,32 @@ def agent(
         f"{directory} is the --key-dir for the agent on {host}; move it there. Copy {own} to the other masters and, "
         "after the first such key, cluster.pub to all clients"
     )
+
+
+def master(
+    host: Annotated[str, typer.Argument(metavar="HOST", help="The IP address or name in the list of masters.")],
+    directory: Annotated[Path, typer.Argument(metavar="DIRECTORY", help="The master's new key directory.")],
+    key_dir: KeyDir = "",
+) -> None:
+    """Make a key directory for one master, which then needs no cluster.key."""
+    from mesos_actor.transport import key_files
+
+    key_files.create_master_key(own := _directory(key_dir), host, directory.expanduser())
+    print(
+        f"{directory} is the --key-dir for the master on {host}. After the last such key, copy {own / 'cluster.pub'} "
+        "into these directories and to all hosts and clients; then move each directory to its master"
+    )
+
+
+def revoke(
+    host: Annotated[str, typer.Argument(metavar="HOST", help="As given to `keys master` or `keys agent`.")],
+    key_dir: KeyDir = "",
+) -> None:
+    """Withdraw the own keys of one host's master and agent."""
+    from mesos_actor.transport import key_files
+
+    for name in key_files.revoke(own := _directory(key_dir), host):
+        if name == "cluster.pub":
+            print(f"copy {own / name} to all hosts and clients. If the key was stolen, also change the secrets")
+        else:
+            print(f"{own / name} is deleted; delete it on all masters")

@@ -243,7 +243,7 @@ def init(
         from mesos_actor.apps.gateway.credentials import SASL_SUFFIX, SUFFIX, create_secret
 
         keys = load_keys(directory)
-        authorized = keys.cluster_secret and keys.authorized
+        authorized = keys.is_master and keys.authorized
         if not authorized:
             raise typer.BadParameter(f"{directory} holds a client's key; run this with the --key-dir of a master")
         print(create_secret(authorized, principal, SASL_SUFFIX if http is None else SUFFIX))

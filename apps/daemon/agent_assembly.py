@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from mesos_actor._version import __version__
 from mesos_actor.actors.agent import Agent
-from mesos_actor.apps.daemon.executor_keys import KeptKeys
+from mesos_actor.apps.daemon.executor_keys import ExecutorKeys, KeptKeys
 from mesos_actor.apps.daemon.start_config import StartConfig
 from mesos_actor.isolation.checks.probers import checks_port
 from mesos_actor.isolation.composing import ComposingContainerizer
@@ -70,6 +70,7 @@ class AgentAssembly:
         """Add the ports and the actor. `listen` is the process's ZeroMQ endpoint. Raises ConfigError."""
         config = self.config
         check_disks(config.resources)
+        self._executor_keys = ExecutorKeys(work_dir, self._transport, self._log)
         detected = detect(config.resources, measure(work_dir), without=sorted(config.without))
         for warning in detected.warnings:
             self._log.event("warning", "resources", {"text": warning})
@@ -79,8 +80,8 @@ class AgentAssembly:
         if config.http:
             from mesos_actor.apps.daemon.agent_http import AgentHttp
 
-            self.http = AgentHttp(runtime, config, work_dir, keys, listen)
-        runtime.add_port("containerizer", KeptKeys(containers, self._executor_environment, self._revoke_executor))
+            self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
+        runtime.add_port("containerizer", KeptKeys(containers, self._executor_keys))
         runtime.add_port(
             "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self._downloads.shrink(0))
         )
@@ -147,17 +148,14 @@ class AgentAssembly:
 
     def _executor_environment(self, container_id: ContainerId) -> dict[str, str]:
         """Return the variables that an executor needs to connect and authenticate to its agent."""
-        keys = self._transport().authorize_executor(container_id)
+        keys = self._executor_keys.authorize(container_id)
         python = {environment.PYTHON: sys.executable}
         if keys is None:
             return python
-        token = {} if self.http is None else self.http.executor_environment(container_id)
+        token = {} if self.http is None else self.http.executor_environment(keys, container_id)
         return {
             **python,
             **token,
             environment.EXECUTOR_KEY: keys.secret.decode(),
             environment.CLUSTER_PUBLIC_KEY: keys.server_public.decode(),
         }
-
-    def _revoke_executor(self, container_id: ContainerId) -> None:
-        self._transport().revoke_executor(container_id)

@@ -12,7 +12,7 @@ from mesos_actor.apps.daemon.process_metrics import of_agent
 from mesos_actor.apps.daemon.start_config import StartConfig
 from mesos_actor.apps.gateway.agent_server import AgentServer
 from mesos_actor.apps.gateway.credentials import Credentials
-from mesos_actor.apps.gateway.executor_credentials import ExecutorCredentials, executor_token
+from mesos_actor.apps.gateway.executor_credentials import ExecutorCredentials, KeysOf, executor_token
 from mesos_actor.apps.gateway.host import HostLoadPort
 from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
@@ -41,7 +41,15 @@ def http_port_of(config: StartConfig) -> int:
 class AgentHttp:
     """Adds the ports to `runtime`. `listen` is the agent's ZeroMQ endpoint, whose host the server listens on too."""
 
-    def __init__(self, runtime: Runtime, config: StartConfig, work_dir: Path, keys: Keys | None, listen: str) -> None:
+    def __init__(
+        self,
+        runtime: Runtime,
+        config: StartConfig,
+        work_dir: Path,
+        keys: Keys | None,
+        listen: str,
+        executor_keys: KeysOf,
+    ) -> None:
         #: `host:port` at which clients reach the server; empty until the agent has started.
         self.endpoint = ""
         self._work_dir = work_dir
@@ -56,7 +64,7 @@ class AgentHttp:
         else:
             host = _host_of(listen).strip("[]")
             holders = SocketHolders(self._executors)
-            self._server = AgentServer(host, port, ExecutorCredentials(keys, holders, others), holders)
+            self._server = AgentServer(host, port, ExecutorCredentials(executor_keys, holders, others), holders)
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: of_agent(runtime, work_dir / "launcher" / LOCK_NAME)))
         runtime.add_port("libprocess", LibprocessPort(AgentServer.actor))
@@ -69,9 +77,9 @@ class AgentHttp:
         self._agent = HttpAgent(replace(settings, http_endpoint=self.endpoint), str(self._work_dir))
         return self._agent
 
-    def executor_environment(self, container_id: ContainerId) -> dict[str, str]:
-        """Return the variable with an executor's token; none in a cluster without keys."""
-        return {} if self._keys is None else {environment.EXECUTOR_TOKEN: executor_token(self._keys, container_id)}
+    def executor_environment(self, keys: Keys, container_id: ContainerId) -> dict[str, str]:
+        """Return the variable with the token of the executor that has these keys."""
+        return {environment.EXECUTOR_TOKEN: executor_token(keys, container_id)}
 
     def _executors(self) -> dict[ContainerId, int]:
         return {} if self._agent is None else {one.container_id: one.pid for one in self._agent.workload.executors()}

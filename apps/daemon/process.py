@@ -93,6 +93,7 @@ class Daemon:
         self.disk: DiskSpacePort | None = None
         self.stop_wished = False
         self._notify_socket = take_notify_socket()
+        self._sealing_keys: tuple[bytes, ...] = ()
         self._had_terminal = os.isatty(2)
         #: Masters for which no explanation of a failed handshake has been logged yet.
         self._unexplained: set[object] = {node_of(one) for one in master_addresses(config.masters)}
@@ -109,8 +110,8 @@ class Daemon:
             )
             return None
         keys = choose_keys(self.config.key_dir, on_loopback=self.config.on_loopback)
-        if self.part.role != "agent" and keys.cluster_secret is None and keys.agents_secret is not None:
-            raise SecurityError(f"{keys.directory} holds an agent's key; a master needs cluster.key, or add --as agent")
+        if self.part.role != "agent" and not keys.is_master and keys.agents_secret is not None:
+            raise SecurityError(f"{keys.directory} holds an agent's key; a master needs a master's, or add --as agent")
         if self.part.role != "agent":
             check_certificate(self.config)
         return keys
@@ -187,10 +188,17 @@ class Daemon:
             report=self._on_report,
             settings=MASTER_TRANSPORT if self.part.role == "master" else None,
         )
+        if self.keys is not None and self.part.role != "agent":
+            self._sealing_keys = self.keys.sealing_keys
+            self.transport.key_watchers.append(self._on_new_keys)
         port = self.transport.node.rpartition(":")[2]
         if self.part.port == 0:
             self.reserve.write(self._port_file(), seal_line(f"port {port}"))
         return self.transport
+
+    def _on_new_keys(self, keys: Keys) -> None:
+        self._sealing_keys = keys.sealing_keys
+        self.settings.keys_changed()
 
     def _close_shared_port(self) -> None:
         if self.shared_port is not None:
@@ -309,13 +317,13 @@ class Daemon:
             else:
                 measure = functools.partial(of_leader, runtime, registry, history)
                 made = MeteredMaster(settings, lambda: TimedAllocator(share_permille), measure, keeps_history)
-            made.cluster_keys = self._transport().cluster_secrets
+            made.cluster_keys = lambda: self._sealing_keys
             return made
 
         runtime.add_port("registry", registry)
         if history is not None:
             runtime.add_port("history", history)
-        runtime.add_port("schedulers", SchedulersPort(self.keys, self._transport, self.config.log_json))
+        runtime.add_port("schedulers", SchedulersPort(self._transport, self.config.log_json))
         runtime.spawn("master", master)
 
     def _registry(self) -> RegistryPort:

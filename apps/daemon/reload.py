@@ -14,7 +14,7 @@ from mesos_actor.protocol.audit import served
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal, local, node_of
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.reload import ApplySettings, ReloadSettings
+from mesos_actor.protocol.messages.reload import ApplySettings, KeysChanged, ReloadSettings
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
@@ -108,6 +108,10 @@ class SettingsPort:
         self._outlet.log("reloaded", by=by, differences=len(found))
         self._audit(by, node, found)
         return found
+
+    def keys_changed(self) -> None:
+        """Tell the master that the key directory has changed."""
+        self._outlet.send(local("master"), KeysChanged())
 
     def _audit(self, by: str, node: str, found: list[Change], refusal: str = "") -> None:
         if self._role != "agent":

@@ -7,26 +7,29 @@ credentials, so a connection without any is an executor's if a process of that e
 from __future__ import annotations
 
 import hmac
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.apps.gateway.http_connection import HttpConnection
 from mesos_actor.apps.gateway.http_server import Authenticate
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
 from mesos_actor.protocol.ids import ContainerId, Principal
-from mesos_actor.transport.security import Keys, executor_keys
+from mesos_actor.transport.security import Keys
+
+KeysOf = Callable[[ContainerId], list[Keys]]
+"""Returns the keys that an executor may have."""
 
 
 def executor_token(keys: Keys, container_id: ContainerId) -> str:
-    """Return the bearer token of an executor. It is derived from the cluster's key, so it survives restarts."""
-    digest = hmac.new(executor_keys(keys, container_id).secret, b"http", "sha256").hexdigest()
+    """Return the bearer token of the executor that has these keys. Like them, it survives restarts of the agent."""
+    digest = hmac.new(keys.secret, b"http", "sha256").hexdigest()
     return f"{EXECUTOR_PRINCIPAL}{container_id}:{digest}"
 
 
 class ExecutorCredentials:
     """Recognizes executors, and leaves other clients to `others`."""
 
-    def __init__(self, keys: Keys, holders: SocketHolders, others: Authenticate) -> None:
+    def __init__(self, keys: KeysOf, holders: SocketHolders, others: Authenticate) -> None:
         self._keys = keys
         self._holders = holders
         self._others = others
@@ -43,6 +46,5 @@ class ExecutorCredentials:
         container = ContainerId(token.removeprefix(EXECUTOR_PRINCIPAL).rpartition(":")[0])
         if not container or container not in self._holders.executors():
             return None
-        return (
-            container if hmac.compare_digest(token.encode(), executor_token(self._keys, container).encode()) else None
-        )
+        valid = (executor_token(keys, container).encode() for keys in self._keys(container))
+        return container if any(hmac.compare_digest(token.encode(), one) for one in valid) else None

@@ -20,7 +20,6 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
-from mesos_actor.transport.security import Keys
 from mesos_actor.transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartSchedulers, StopSchedulers), Sender.PORT)
@@ -36,6 +35,8 @@ class ProcessConfig(msgspec.Struct, frozen=True):
     keys: tuple[bytes, bytes, bytes] | None
     """The cluster's public key, and the process's public and secret keys; None in a cluster without keys."""
     log_json: bool
+    published: str = ""
+    """The master's `cluster.pub`, which names the key that it listens with after a rotation."""
 
 
 class _Child(NamedTuple):
@@ -47,8 +48,7 @@ class _Child(NamedTuple):
 class SchedulersPort:
     """Runs scheduler processes. `transport` returns the master's open transport."""
 
-    def __init__(self, keys: Keys | None, transport: Callable[[], ZmqTransport], log_json: bool) -> None:
-        self._keys = keys
+    def __init__(self, transport: Callable[[], ZmqTransport], log_json: bool) -> None:
         self._transport = transport
         self._log_json = log_json
         self._children: dict[str, _Child] = {}
@@ -76,8 +76,10 @@ class SchedulersPort:
 
     def _spawn(self, message: StartSchedulers) -> None:
         public, secret = zmq.curve_keypair()
-        keys = None if self._keys is None else (self._keys.server_public, public, secret)
-        config = ProcessConfig(address(self._outlet.node, "master"), message.token, message.kind, keys, self._log_json)
+        own, master = self._transport().keys, address(self._outlet.node, "master")
+        keys = None if own is None else (own.server_public, public, secret)
+        published = str(own.directory / "cluster.pub") if own and own.directory else ""
+        config = ProcessConfig(master, message.token, message.kind, keys, self._log_json, published)
         # The arguments are only for `ps`. -P keeps the working directory out of the module path.
         command = [sys.executable, "-P", "-m", "mesos_actor.apps.schedulers.process", message.kind, message.principal]
         ours, theirs = socket.socketpair()

@@ -51,7 +51,8 @@ def _reset_watchdog() -> None:
 
 async def _run(config: ProcessConfig, log: Log) -> None:
     def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
-        keys = None if config.keys is None else Keys(*config.keys)
+        published = Path(config.published) if config.published else None
+        keys = None if config.keys is None else Keys(*config.keys, published=published)
         return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost)
 
     # A failed runner ends the process: a restarted one would not know which schedulers run.

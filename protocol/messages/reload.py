@@ -18,3 +18,7 @@ class ApplySettings(Message, frozen=True):
     """The port `settings` to its master or agent: use these (field, value) pairs from now on."""
 
     values: Few[tuple[Id[str], int]]
+
+
+class KeysChanged(Message, frozen=True):
+    """The port `settings` to its master: the key directory has changed, which may end the links of all peers."""

@@ -43,25 +43,62 @@ def heard_as(world: ZmqWorld, sender: ZmqEnd, receiver: ZmqEnd, actor: str = "ma
     return receiver.delivered[-1].principal if len(receiver.delivered) > delivered else ""
 
 
-def test_both_keys_work_until_the_previous_is_retired(world: ZmqWorld, own: Path) -> None:
+def test_both_keys_work_until_the_previous_is_retired_and_nothing_restarts(world: ZmqWorld, own: Path) -> None:
     stolen = load_keys(Path(shutil.copytree(own, own.parent / "stolen")))
     before, alice, thief = world.listening(load_keys(own)), world.end(client_of(own, "alice")), world.end(stolen)
+    executors = [before.transport.authorize_executor(ContainerId("e"), seed) for seed in (zmq.curve_keypair()[1], b"")]
     assert [heard_as(world, one, before) for one in (alice, thief)] == ["alice", "cluster"]
 
     key_files.rotate(own)
-    shutil.copy(own / "cluster.pub", own.parent / "alice")
-    after = world.listening(load_keys(own))
+    after, new = world.listening(load_keys(own)), load_keys(own).public
     assert [heard_as(world, *pair) for pair in ((after, before), (alice, after))] == ["cluster", "alice"]
     assert heard_as(world, before, world.listening(load_keys(own))) == "cluster"
-    (own.parent / "stolen" / "cluster.pub").write_bytes(stolen.public)
-    knows_the_new = world.end(Keys(load_keys(own).public, stolen.public, stolen.secret))
-    assert heard_as(world, knows_the_new, after) == "cluster"
     assert load_keys(own).fingerprint == stolen.fingerprint and not (alice.lost or before.lost)
 
     key_files.retire(own)
-    world.run_until(lambda: bool(thief.lost and knows_the_new.lost and before.node in after.lost))
-    assert [heard_as(world, one, after) for one in (knows_the_new, alice)] == ["", "alice"]
+    shutil.copy(own / "cluster.pub", own.parent / "alice")
+    world.run_until(lambda: bool(thief.lost) and {before.node, after.node} <= set(alice.lost))
+    world.run_until(lambda: before.node in after.lost and after.node in before.lost)
+    assert [heard_as(world, one, before) for one in (after, alice)] == ["cluster", "alice"]
+    old = [stolen, *filter(None, executors)]
+    knowing_the_new = [world.end(Keys(new, one.public, one.secret)) for one in old]
+    assert [heard_as(world, one, before) for one in knowing_the_new] == ["", "executor:e", ""]
     assert not (own / "previous.key").exists() and load_keys(own).fingerprint == stolen.fingerprint
+
+
+def test_a_masters_own_key_outlives_a_rotation_and_can_be_revoked(world: ZmqWorld, own: Path) -> None:
+    hosts = {"a": HOST, "b": "10.0.0.2"}  # the second is reached by another name than the listed one
+
+    def publish() -> None:
+        for name in (*hosts, "alice"):
+            shutil.copy(own / "cluster.pub", own.parent / name)
+
+    client_of(own, "alice")
+    for name, host in hosts.items():
+        key_files.create_master_key(own, host, own.parent / name)
+    publish()
+    a, b = (world.listening(load_keys(own.parent / name)) for name in hosts)
+    alice, operator = world.end(load_keys(own.parent / "alice")), world.end(load_keys(own))
+    assert [heard_as(world, one, b) for one in (a, alice, operator)] == ["cluster", "alice", "cluster"]
+    assert heard_as(world, alice, a) == "alice"
+    assert load_keys(own).secret not in b"".join(path.read_bytes() for path in (own.parent / "a").rglob("*.*"))
+
+    for step, count in ((key_files.rotate, 2), (key_files.retire, 1)):
+        step(own)
+        publish()
+        sealing = load_keys(own).sealing_keys
+        world.run_until(lambda: all(one.transport.keys.sealing_keys == sealing for one in (a, b)))  # type: ignore[union-attr]  # noqa: B023
+        assert len(sealing) == count
+    assert heard_as(world, alice, a) == "alice" and not (alice.lost or b.node in a.lost)
+
+    assert key_files.revoke(own, "10.0.0.2") == ["cluster.pub"]
+    publish()
+    world.run_until(lambda: b.node in a.lost)
+    assert heard_as(world, b, a) == heard_as(world, world.end(load_keys(own.parent / "alice")), b) == ""
+    with pytest.raises(SecurityError, match="does not admit"):
+        load_keys(own.parent / "b")
+    with pytest.raises(SecurityError, match="no key of its own"):
+        key_files.revoke(own, "10.0.0.2")
 
 
 @pytest.mark.parametrize("steps", [0, 1, 2])

@@ -15,12 +15,15 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
+    from mesos_actor.actors.commands.results import JobFailed, JobLocation, JobResult, JobState
     from mesos_actor.actors.executor import Executor, ExecutorActor
     from mesos_actor.actors.framework import Framework, KnownTask, command_task, executor_task
     from mesos_actor.actors.framework_parts.driver import FrameworkActor
     from mesos_actor.actors.schedulers.constraints import site_of
     from mesos_actor.actors.schedulers.scoring import Placement
     from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
+    from mesos_actor.apps.commands.client import Commands
+    from mesos_actor.apps.commands.job import Job
     from mesos_actor.protocol.errors import ConfigError, LocalError, MesosActorError, PeerError, Unavailable
     from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
     from mesos_actor.protocol.messages.check_values import Check, CheckStatus
@@ -70,6 +73,12 @@ _HOMES = {
     "AgentId": "mesos_actor.protocol.ids",
     "WorkerLost": "mesos_actor.apps.callables.executor",
     "ClusterExecutor": "mesos_actor.apps.callables.executor",
+    "Commands": "mesos_actor.apps.commands.client",
+    "Job": "mesos_actor.apps.commands.job",
+    "JobFailed": "mesos_actor.actors.commands.results",
+    "JobLocation": "mesos_actor.actors.commands.results",
+    "JobResult": "mesos_actor.actors.commands.results",
+    "JobState": "mesos_actor.actors.commands.results",
     "Session": "mesos_actor.runtime.session",
     "run_executor": "mesos_actor.runtime.session",
     "running": "mesos_actor.runtime.session",
@@ -137,6 +146,7 @@ __all__ = [
     "CheckStatus",
     "ClusterExecutor",
     "Command",
+    "Commands",
     "ConfigError",
     "ContainerSpec",
     "Demand",
@@ -151,6 +161,11 @@ __all__ = [
     "GroupVolume",
     "HugePages",
     "Instruction",
+    "Job",
+    "JobFailed",
+    "JobLocation",
+    "JobResult",
+    "JobState",
     "KnownTask",
     "Launch",
     "LocalError",

@@ -53,7 +53,8 @@ UNSAVED = "unsaved/"
 """Record key prefix, followed by a task id: the task's output is not saved yet."""
 
 
-def _may_have_written(status: Status) -> bool:
+def may_have_written(status: Status) -> bool:
+    """Whether a task that ended with `status` was started, so that it may have output."""
     return status.state in _WITH_OUTPUT and status.reason not in _NEVER_RAN
 
 
@@ -169,7 +170,7 @@ class FollowedBatch(Batch):
     def _note_unsaved(self, status: Status) -> None:
         """Persist that the output is unsaved before the task's end is acknowledged, so that it is not forgotten."""
         files = self.files.pop(status.task_id, {})
-        if files and _may_have_written(status):
+        if files and may_have_written(status):
             unsaved = Unsaved(status.agent_id, status.container_id, status.state, files)
             self.unsaved[status.task_id] = unsaved
             self.persist(UNSAVED + status.task_id, msgspec.msgpack.encode(unsaved))
@@ -206,7 +207,7 @@ class FollowedBatch(Batch):
             self._note_unsaved(status)
         if not self.follow or not status.container_id:
             return
-        has_output = not ended or _may_have_written(status)
+        has_output = not ended or may_have_written(status)
         if files and has_output and f"stdout/{status.task_id}" not in self.streams:
             self._begin_files(files)
         for path in ("stdout", "stderr"):
@@ -313,7 +314,7 @@ class FollowedBatch(Batch):
             self._ask(name, stream)
 
     def _give_up(self, key: str, stream: _Stream) -> None:
-        if _may_have_written(stream.status):
+        if may_have_written(stream.status):
             self.on_output_lost(stream.status, stream.path, stream.error or "its agent does not answer")
         self._drop(key)
 

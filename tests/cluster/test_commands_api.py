@@ -1,0 +1,78 @@
+"""`mesos_actor.Commands` on one real cluster: the examples of docs/commands.md, and what the simulator cannot show."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from mesos_actor import Commands, JobFailed, JobState, LocalError, Unavailable
+from mesos_actor.testing import LocalCluster
+
+EXAMPLES = re.findall(r"```python\n(.*?)```", (Path(__file__).parents[2] / "docs/commands.md").read_text(), re.DOTALL)
+LIMIT_S = 60
+
+
+@pytest.fixture(scope="module")
+def two_agents(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    with LocalCluster(tmp_path_factory.mktemp("commands"), resources="cpus:2;mem:512;ports:[31000-31009]") as cluster:
+        yield cluster
+
+
+def test_commands_on_a_real_cluster(two_agents: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """(One test, so that parallel workers do not each start a cluster.)"""
+    monkeypatch.setenv("MESOS_ACTOR_MASTERS", two_agents.masters)
+    monkeypatch.setenv("MESOS_ACTOR_KEY_DIR", str(two_agents.key_dir))
+    assert len(EXAMPLES) == 3
+    for example in EXAMPLES:
+        exec(example, {})  # noqa: S102
+    _callbacks_cannot_break_the_scheduler()
+    _the_exit_of_the_interpreter_kills_the_jobs()
+
+
+def _callbacks_cannot_break_the_scheduler() -> None:
+    chunks: list[tuple[str, bytes]] = []
+    refused: list[LocalError] = []
+
+    def on_output(stream: str, data: bytes) -> None:
+        chunks.append((stream, data))
+        try:
+            sleeper.output().read()
+        except LocalError as error:
+            refused.append(error)
+        raise SystemExit
+
+    with Commands() as commands:
+        sleeper, never = commands.start(["sleep", "600"]), commands.start(["true"], mem_mb=9_999)
+        job = commands.start("echo out; echo err >&2", on_output=on_output)
+        assert not job.done.cancel()
+        assert job.done.result(LIMIT_S).ok
+        assert sorted(chunks) == [("stderr", b"err\n"), ("stdout", b"out\n")] and len(refused) == 2
+        assert job.output("stderr").tail(2) == b"r\n"
+        assert commands.jobs == [sleeper, never]
+        with pytest.raises(Unavailable, match="No such file"):
+            job.output("missing").read()
+
+    assert sleeper.state is never.state is JobState.KILLED
+    assert isinstance(never.started.exception(0), JobFailed)
+    assert not sleeper.signal(15).result(0)
+    with pytest.raises(Unavailable, match="closed"):
+        job.output().read()
+    with pytest.raises(LocalError, match="closed"):
+        commands.start(["true"])
+
+
+def _the_exit_of_the_interpreter_kills_the_jobs() -> None:
+    program = """
+import mesos_actor
+job = mesos_actor.Commands().start(["sleep", "600"])
+job.started.result()
+job.done.add_done_callback(lambda done: print(done.result().state, done.result().signal))
+"""
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT_S, check=True)
+
+    assert (ended.stdout, ended.stderr) == ("KILLED 15\n", "")

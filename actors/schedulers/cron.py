@@ -63,6 +63,7 @@ class Cron(Framework):
 
     def __init__(self, spec: CronSpec, make_schedule: MakeSchedule) -> None:
         self.name = spec.name
+        self.roles = (spec.role,)  # it takes no offers, but the role decides who may create and see it
         self.labels = {"mesos-actor/kind": "cron"}
         self._make_schedule = make_schedule
         self._use(spec)

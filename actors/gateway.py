@@ -62,7 +62,7 @@ class MasterGateway(Actor):
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
         operator_api = OperatorApi(self.facts, self.orders, self.streams)
-        self.page = Page(self.feed, settings.page_files)
+        self.page = Page(self.feed, self.orders, settings.page_files)
         self.routes = {
             **self.page.routes,
             "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER),

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 from mesos_actor.actors.access.mirror_view import restricted_agent
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
+from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.messages.watching import HIDDEN, Changes, ExecutorRow, FrameworkRow, TaskRow
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
@@ -18,7 +20,7 @@ ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
 
 
 def for_client(changes: Changes, cluster: ClusterState, principal: str, secret: bytes) -> Changes:
-    """Return `changes` without the access table, command lines, and what `principal` may not see.
+    """Return `changes` without others' access rules, command lines, and what `principal` may not see.
 
     Of a hidden task or executor only its host and size remain, under the framework HIDDEN. Every client can read their
     sum in the query `agents`, and without them a full host would look free. `secret` disguises executors' ids.
@@ -43,7 +45,7 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, secret: 
     stand_in = (FrameworkRow(HIDDEN, FrameworkInfo(name="")),) if changes.restarted else ()
     return replace(
         changes,
-        master=changes.master and replace(changes.master, access=None),
+        master=changes.master and replace(changes.master, access=_own_table(cluster.access, principal)),
         roles=tuple(one for one in changes.roles if cluster.access.may_see_role(principal, one.role)),
         agents=tuple(restricted_agent(cluster.access, replace(one, answers=()), principal) for one in changes.agents),
         frameworks=(*stand_in, *(one for one in changes.frameworks if sees(one.framework_id))),
@@ -56,6 +58,10 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, secret: 
         no_executors=tuple(map(key_of, changes.no_executors)),
         no_tasks=(*changes.no_tasks, *over),
     )
+
+
+def _own_table(access: Access, principal: str) -> AccessTable:
+    return AccessTable((AccessRule(principal, rights=access.grant(principal).rights),), access.enforced)
 
 
 def _anonymous(task: TaskRow) -> TaskRow:

@@ -60,7 +60,8 @@ class Orders:
         pending.
         """
         master, access = self._mirror.state.master, self._mirror.access
-        audits = master is not None and master.access is not None
+        # With `as_client`, the process's own key is the client's.
+        audits = master is not None and master.access is not None and not self._mirror.question.as_client
         kind = type(messages[0]).__name__ if messages else ""
         if access.order_error(request.principal, kind):
             if not messages or not (audits or kind == "Teardown"):

@@ -10,6 +10,7 @@ from mesos_actor.actors.gateway_parts import routes
 from mesos_actor.actors.gateway_parts.answers import answer
 from mesos_actor.actors.gateway_parts.mirroring.feed import Feed
 from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
+from mesos_actor.actors.gateway_parts.orders import Orders
 from mesos_actor.actors.page.server import Page
 from mesos_actor.protocol.ids import Address, Node
 from mesos_actor.protocol.messages.base import Message
@@ -20,14 +21,16 @@ from mesos_actor.protocol.senders import Sender
 
 class PageServer(Actor):
     """Spawn it as `gateway`, in a process with the port `http`. That port must give the user's requests a principal
-    that sees everything: the leader and the agents filter by the process's key."""
+    that sees everything: the leader and the agents filter and authorize by the process's key."""
 
-    def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes]) -> None:
+    def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
         self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False)
-        self.page = Page(self.feed, files, files_are_open=True)
+        self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
+        self.page = Page(self.feed, None if read_only else self.orders, files, files_are_open=True)
         self.refusal = ""
         """Why the leader last refused to be watched."""
-        self._parts = Composition((self, self.feed, self.page, self.page.polls), {**self.guards, Sender.ASKED: anybody})
+        parts = (self, self.feed, self.orders, self.page, self.page.polls)
+        self._parts = Composition(parts, {**self.guards, Sender.ASKED: anybody})
 
     def on_start(self, ctx: Context) -> None:
         self.feed.start(ctx)
@@ -57,6 +60,6 @@ class PageServer(Actor):
 
     @handles(Refused, sender=Sender.ASKED)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
-        if not self.page.refused(ctx, sender, message):
+        if not (self.page.refused(ctx, sender, message) or self.orders.refused(ctx, message)):
             self.refusal = self.refusal if message.reason in ASK_ELSEWHERE else message.text
             self.feed.refused(ctx, sender, message)

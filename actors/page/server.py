@@ -1,8 +1,9 @@
 """The page's routes and streams. Each open page has one stream of server-sent events.
 
     GET /page/FILE                              the page's own files
-    GET /page/stream?view=NAME&…&hosts=CURSOR   the events `hosts`, `summary`, `clock`, `output`, and the view's parts
+    GET /page/stream?view=NAME&…&hosts=CURSOR   `hosts`, `summary`, `rights`, `clock`, `output`, and the view's parts
     GET /page/view?view=NAME&…                  the view's parts once, as one JSON object
+    POST /page/action                           see `actions`
 
 A part is sent when it has changed. Equal views are built and encoded once for all pages that may see the same.
 """
@@ -20,6 +21,8 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.actors.gateway_parts import routes
 from mesos_actor.actors.gateway_parts.answers import HTTP, JSON, WrongMethod, answer
 from mesos_actor.actors.gateway_parts.mirroring.feed import Feed
+from mesos_actor.actors.gateway_parts.orders import Orders
+from mesos_actor.actors.page.actions import Actions
 from mesos_actor.actors.page.budget import Budget
 from mesos_actor.actors.page.output import OutputReader
 from mesos_actor.actors.page.polls import PREFIX, Polls
@@ -87,9 +90,13 @@ def event(name: str, data: bytes) -> bytes:
 
 class Page:
     """Serves `files` (path -> content) and the streams. The actor calls `start`, `gone` and `refused`, and composes
-    both this part and `polls`. With `files_are_open`, only the cluster's data needs credentials."""
+    both this part and `polls`. With `files_are_open`, only the cluster's data needs credentials. Without `orders`,
+    the page is read-only."""
 
-    def __init__(self, feed: Feed, files: Mapping[str, bytes], files_are_open: bool = False) -> None:
+    def __init__(
+        self, feed: Feed, orders: Orders | None, files: Mapping[str, bytes], files_are_open: bool = False
+    ) -> None:
+        self._actions = Actions(feed.mirror, orders)
         self.polls = Polls(feed, self._wake)
         self.streams: dict[int, _Stream] = {}
         self._feed = feed
@@ -104,6 +111,7 @@ class Page:
             "/page": routes.Route(self._on_file, "" if files_are_open else routes.READONLY),
             "/page/stream": routes.Route(self._on_stream),
             "/page/view": routes.Route(self._on_stream),
+            "/page/action": routes.Route(self._actions.on_request, routes.READWRITE),
         }
         if not files:
             self.routes = {}
@@ -259,8 +267,9 @@ class Page:
             if (sight.key, stream.cursor) in hosts:
                 chunks.append(hosts[sight.key, stream.cursor])
                 stream.cursor = cursor
-        for key in self._keys(stream):
-            for name, data in self._built[key].parts.items():
+        rights = {"rights": msgspec.json.encode(self._actions.rights(stream.principal))}
+        for parts in (rights, *(self._built[key].parts for key in self._keys(stream))):
+            for name, data in parts.items():
                 if stream.sent.get(name) != data:
                     stream.sent[name] = data
                     chunks.append(event(name, data))

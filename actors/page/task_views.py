@@ -39,6 +39,11 @@ def state_of(task: TaskRow) -> str:
     return "unhealthy" if task.healthy is False and task.state is TaskState.RUNNING else _WORDS[task.state]
 
 
+def kind_of(framework: MirroredFramework) -> str:
+    kind = framework.row.info.labels.get("mesos-actor/kind", "")
+    return kind if kind in ("service", "batch", "cron") else "framework"
+
+
 def tasks_of(framework: MirroredFramework) -> Iterable[TaskRow]:
     return chain(framework.ended.values(), framework.unreachable.values(), framework.tasks.values())
 
@@ -130,6 +135,8 @@ def task(scene: Scene, query: Query) -> Parts:
     scene.scanned += (len(framework.tasks) + len(framework.ended)) // 2
     row = task_row(scene.sight, found) | {
         "name": found.name,
+        "kind": kind_of(framework),
+        "principal": framework.row.info.principal,
         "labels": found.labels,
         "all_resources": str(found.resources),
         "history": found.history,

@@ -20,7 +20,7 @@ from mesos_actor.actors.page.polls import STALE_US
 from mesos_actor.actors.page.scene import MAX_ROWS, Parts, Query, Row, Scene, limit_of, number
 from mesos_actor.actors.page.sight import OTHERS
 from mesos_actor.actors.page.stories import Event, Step, Story, stories
-from mesos_actor.actors.page.task_views import matching, task_list, task_row, tasks_of
+from mesos_actor.actors.page.task_views import kind_of, matching, task_list, task_row, tasks_of
 from mesos_actor.actors.page.tiles import KINDS, Load, add, amounts, by_role, host_state
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number, node_of
 from mesos_actor.protocol.messages.progress import Pending
@@ -124,17 +124,12 @@ def events(scene: Scene, query: Query) -> Parts:
 # -- frameworks -------------------------------------------------------------------------------------------------------
 
 
-def _kind_of(framework: MirroredFramework) -> str:
-    kind = framework.row.info.labels.get("mesos-actor/kind", "")
-    return kind if kind in ("service", "batch", "cron") else "framework"
-
-
 def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
     row, load = framework.row, scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
     return {
         "id": row.framework_id,
         "name": row.info.name,
-        "kind": _kind_of(framework),
+        "kind": kind_of(framework),
         "principal": row.info.principal,
         "role": row.info.roles[0] if row.info.roles else "*",
         "state": "ended" if row.unregistered_us else "active" if row.connected else "away",
@@ -151,7 +146,7 @@ def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
 def frameworks(scene: Scene, query: Query) -> Parts:
     """The frameworks whose kind is among the words of `kinds`; without it, all."""
     kinds = query.get("kinds", "").split()
-    found = [one for one in scene.sight.frameworks() if not kinds or _kind_of(one) in kinds]
+    found = [one for one in scene.sight.frameworks() if not kinds or kind_of(one) in kinds]
     scene.scanned += 10 * len(found)
     rows = [_framework_row(scene, one) for one in found[-MAX_ROWS:]]
     return {"view": {"frameworks": rows, "total": len(found)}}

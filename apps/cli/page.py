@@ -19,12 +19,13 @@ def page(
     port: Annotated[
         int, typer.Option(metavar="N", parser=whole(0, 65_535), help="The port on 127.0.0.1; 0: any free one.")
     ] = 8050,
+    read_only: Annotated[bool, typer.Option("--read-only", help="Allow no actions, as for a shared screen.")] = False,
     masters: Masters = "",
     key_dir: KeyDir = "",
     insecure: Insecure = False,
     timeout: Timeout = 5.0,
 ) -> None:
-    """Serve the cluster's web page on this host, and print its address. It shows what your key may see.
+    """Serve the cluster's web page on this host, and print its address. It has the rights of your key.
 
     The masters need no HTTP port. From another host, forward the port: ssh -L 8050:127.0.0.1:8050 HOST
     """
@@ -39,4 +40,4 @@ def page(
         note("Open this address in a browser. Ctrl-C stops the page.")
 
     blocking(masters, key_dir, insecure, timeout, lambda client: client.leader())  # for its advice if none answers
-    asyncio.run(serve(*credentials(masters, key_dir, insecure), port, timeout, show))
+    asyncio.run(serve(*credentials(masters, key_dir, insecure), port, timeout, show, read_only))

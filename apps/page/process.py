@@ -27,13 +27,18 @@ POLL_S = 0.02
 
 
 async def serve(
-    masters: Sequence[Address], keys: Keys | None, port: int, timeout_s: float, on_ready: Callable[[str], None]
+    masters: Sequence[Address],
+    keys: Keys | None,
+    port: int,
+    timeout_s: float,
+    on_ready: Callable[[str], None],
+    read_only: bool = False,
 ) -> None:
     """Serve until cancelled. `on_ready` gets the page's address once the leader has answered; `port` 0 is any free one.
 
-    The address has a random token, without which no data is served: other users of this host can reach loopback too,
-    and so can other web sites through the user's browser. Raises ConfigError if the port is taken, Unavailable if no
-    leader answers within `timeout_s`.
+    The address has a random token, without which no data is served and no action taken: other users of this host can
+    reach loopback too, and so can other web sites through the user's browser. Raises ConfigError if the port is taken,
+    Unavailable if no leader answers within `timeout_s`.
     """
     token = secrets.token_urlsafe(TOKEN_BYTES)
 
@@ -44,7 +49,7 @@ async def serve(
     def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost)
 
-    actor, server = PageServer(masters, page_files()), HttpServer(LOOPBACK, port, authenticate)
+    actor, server = PageServer(masters, page_files(), read_only), HttpServer(LOOPBACK, port, authenticate)
     runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))
     runtime.add_port("http", server)
     runtime.spawn("gateway", lambda: actor, restart="permanent")

@@ -59,7 +59,7 @@ class MasterRow(Value, frozen=True):
     """Current problems of the masters."""
     maintenance: Maintenance = Maintenance()
     access: AccessTable | None = None
-    """None: the leader runs a release without access tables."""
+    """None: the leader runs a release without access tables. A client's key gets only its own rights."""
 
 
 class RoleRow(Value, frozen=True):
@@ -216,6 +216,8 @@ class Changes(Message, frozen=True):
     no_executors: Many[tuple[Id[AgentId], Id[FrameworkId], Id[ExecutorId]]] = ()
     no_tasks: Many[int] = ()
     no_offers: Many[Id[OfferId]] = ()
+    watcher: Id[str] = ""
+    """With `master`: the principal of the watcher's key."""
 
 
 class MeasureTerm(Message, frozen=True):

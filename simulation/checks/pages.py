@@ -14,7 +14,8 @@ from mesos_actor.simulation.world.world import InvariantViolation
 
 def check_pages(sim: SimCluster, pages: Sequence[SimPage], within_s: int = 60) -> None:
     """Run until every page shows what the leader knows. Raises InvariantViolation if that takes longer than `within_s`,
-    or if a page was ever sent the id or name of a framework that its principal may not see."""
+    if a page was ever sent the id or name of a framework that its principal may not see, or if a page's action was
+    accepted without an audit line of that principal. A failover within one write of an action may lose its line."""
     found: list[str] = []
     for _ in range(within_s):
         sim.run(1)
@@ -38,7 +39,19 @@ def _faults(page: SimPage, leader: Master) -> Iterator[str]:
     shown = {number: round(MILLI * sum(load[1] for load in tile[6])) for number, tile in page.tiles.items()}
     if shown != expected:
         yield f"page-equals-leader: {page.principal} sees the millicpus {shown} in use, and the leader {expected}"
+    yield from _action_faults(page, leader)
     if b'{"failure":' in page.received:
         yield f"page-equals-leader: a view of {page.principal} has failed"
     if not page.exchange.open or page.parts.get("summary", {}).get("problems") is None:
         yield f"page-equals-leader: {page.principal} has no current list of problems"
+
+
+def _action_faults(page: SimPage, leader: Master) -> Iterator[str]:
+    cluster, name = leader.cluster, page.principal
+    rights = {"name": name, "own": True} | {right: cluster.access.has(name, right) for right in ("kill", "hosts")}
+    if page.parts.get("rights") != rights:
+        yield f"page-acts-as-its-reader: {name} is shown the rights {page.parts.get('rights')}, and has {rights}"
+    accepted = [line.order for line in cluster.audit.lines(name, ()) if line.answer == "ok"]
+    for action, exchange in page.actions:
+        if exchange.status == 200 and not any(action["id"] in order for order in accepted):
+            yield f"page-acts-as-its-reader: {action} was accepted, and no audit line of {name} has it"

@@ -10,7 +10,7 @@ from mesos_actor.actors.gateway import GatewaySettings, MasterGateway
 from mesos_actor.actors.page.local import PageServer
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.gateways import SimGateway
+from mesos_actor.simulation.cluster.gateways import JSON, Exchange, SimGateway
 
 FILES = {"index.html": b"<!doctype html>"}
 
@@ -36,14 +36,26 @@ class SimPage:
         self.output: list[dict[str, Any]] = []
         self.received = b""
         """All that the server has sent."""
+        self.actions: list[tuple[dict[str, Any], Exchange]] = []
+        """What `act` has sent, each with its response."""
         self._cursor = ""
         self._open(query)
 
     def _open(self, query: dict[str, str]) -> None:
         self._query = query
-        sender = self.principal if self.server.host.principal == "cluster" else LOCAL
         target = f"/page/stream?{urlencode(query | {'hosts': self._cursor})}"
-        self.exchange = self.server.request(target, b"", {}, sender, "GET")
+        self.exchange = self.server.request(target, b"", {}, self._sender, "GET")
+
+    @property
+    def _sender(self) -> str:
+        return self.principal if self.server.host.principal == "cluster" else LOCAL
+
+    def act(self, do: str, subject: str, **more: Any) -> Exchange:
+        """Confirm an action on the agent or framework with the id `subject`."""
+        action = {"do": do, "id": subject, **more}
+        exchange = self.server.request("/page/action", json.dumps(action).encode(), JSON, self._sender)
+        self.actions.append((action, exchange))
+        return exchange
 
     def go(self, **query: str) -> None:
         """Change to another view, keeping the tiles."""

@@ -14,7 +14,7 @@ from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, until
 MARKUP = "<img src=x onerror=alert(1)>"
 
 
-def test_a_browser_follows_a_problem_to_a_live_log(bare: Cluster, cluster_keys: Path, tmp_path: Path) -> None:
+def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_keys: Path, tmp_path: Path) -> None:
     api = pytest.importorskip("playwright.sync_api", reason="the extra `dev` has it")
     chromium = shutil.which("chromium") or pytest.skip("needs chromium, which scripts/test installs on Debian")
     bare.start_master(env={"MESOS_ACTOR_HTTP": "on"})
@@ -31,6 +31,13 @@ def test_a_browser_follows_a_problem_to_a_live_log(bare: Cluster, cluster_keys: 
         page.on("pageerror", lambda error: errors.append(error))
         page.on("console", lambda line: errors.extend([line.text] * (line.type == "error")))
         page.on("request", lambda request: urls.append(request.url))
+
+        def confirm(action: str, value: str) -> None:
+            page.get_by_role("button", name=action, exact=True).click()
+            page.locator("#confirm input").fill(value)
+            page.keyboard.press("Enter")
+            page.get_by_text("Accepted:").wait_for()
+
         page.goto(f"http://{bare.masters}/")
         page.get_by_role("heading", name="No problems").wait_for()
         for name in ("Services", "Batches", "Hosts", "Frameworks", "Roles", "Masters", "Events", "Tasks"):
@@ -41,12 +48,20 @@ def test_a_browser_follows_a_problem_to_a_live_log(bare: Cluster, cluster_keys: 
         page.get_by_role("log").get_by_text(MARKUP).wait_for()
         (tmp_path / "go").touch()
         page.get_by_role("log").get_by_text("später").wait_for()
+        page.goto(f"http://{bare.masters}/page/#/hosts")
+        page.locator(".list [data-row]").click()
+        confirm("Cordon", "new memory")
+        page.get_by_role("button", name="Uncordon").wait_for()
         assert [url for url in urls if not url.startswith(f"http://{bare.masters}/")] == []
 
         address = until(own.out, "the page's address").strip()
         page.goto(address)
         page.get_by_role("link", name="web keeps failing").first.click()
         page.get_by_text("Command exited with status 3").first.wait_for()
+        confirm("Scale", "0")
+        page.get_by_text("scaled to 0").wait_for()
+        audit = bare.ok("audit")
+        assert "(HTTP)" in audit and "new memory" in audit and "Scale job=web instances=0" in audit
         assert (errors, "token" in page.url) == ([], False)
         page.goto(f"{address}x")
         page.get_by_text("Open the address that `mesos-actor page` printed").wait_for()

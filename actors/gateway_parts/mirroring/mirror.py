@@ -46,6 +46,8 @@ class Mirror:
         """The Watch to send to the leader; unchanged until it is answered."""
         self.term = Term(0)
         """The term of the leader from which `state` was copied."""
+        self.principal = ""
+        """The principal of this process's key, as the leader has told it."""
         self._next: MirroredState | None = None
         """The state being built by a full synchronisation."""
         self._answers = 0
@@ -69,6 +71,7 @@ class Mirror:
             return []
         self._answers += 1
         self._view = None
+        self.principal = changes.watcher or self.principal
         next_id = OperationId(f"watch-{self._answers}")
         self.question = Watch(next_id, changes.term, changes.position, changes.copied, self.question.as_client)
         if changes.restarted:

@@ -38,7 +38,7 @@ PAUSE_PER_NOTE_US = 100
 
 
 class _Watcher:
-    __slots__ = ("access_digest", "asked", "client", "copy", "heard_us", "position")
+    __slots__ = ("access_digest", "asked", "client", "copy", "heard_us", "position", "principal")
 
     def __init__(self, position: int, client: str, access_digest: str) -> None:
         self.client, self.access_digest = client, access_digest
@@ -47,6 +47,8 @@ class _Watcher:
         """Once the watcher has received `copy`, it has all changes before this position."""
         self.copy: list[Changed] = []
         """The keys of the initial snapshot, until it has been sent."""
+        self.principal = ""
+        """That of the latest request."""
         self.asked = OperationId("")
         """The id of the latest request."""
         self.heard_us = 0
@@ -87,7 +89,7 @@ class Watchers:
             watcher = self.watchers[sender] = _Watcher(self.log.end if restarted else message.position, client, digest)
             watcher.copy = self.rows.everything() if restarted else []
         again = sender in self._waiting and watcher.asked == message.operation_id
-        watcher.asked, watcher.heard_us = message.operation_id, ctx.now_us
+        watcher.asked, watcher.heard_us, watcher.principal = message.operation_id, ctx.now_us, ctx.principal
         self._waiting[sender] = watcher
         if restarted or message.copied:
             self._copy(ctx, sender, watcher, message.copied if not restarted else 0)
@@ -117,6 +119,8 @@ class Watchers:
         return False
 
     def _send(self, ctx: Context, to: Address, watcher: _Watcher, changes: Changes) -> None:
+        if changes.master is not None:
+            changes = replace(changes, watcher=watcher.principal)
         ctx.send(to, for_client(changes, self.cluster, watcher.client, self.term.id_key) if watcher.client else changes)
 
     def _copy(self, ctx: Context, to: Address, watcher: _Watcher, at: int) -> None:

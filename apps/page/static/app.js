@@ -1,6 +1,7 @@
 // The address, the keys, and the loop that paints four times a second.
 
 import { html, nothing, render } from "./vendor/lit-html/lit-html.js";
+import { confirmation, showDialog } from "./actions.js";
 import { UseChart } from "./chart.js";
 import * as cluster from "./cluster.js";
 import { HostMap } from "./map.js";
@@ -146,7 +147,7 @@ const KEYS = [
   ["?", "this help"],
 ];
 const help = html`<dialog id="help" aria-label="Keys"><h2>Keys</h2><dl>${KEYS.map(([key, what]) => html`<dt><kbd>${key}</kbd></dt><dd>${what}</dd>`)}</dl>
-  <p>The address holds the view and its filter, so it can be shared. The page changes nothing: it shows commands to copy.</p>
+  <p>The address holds the view and its filter, so it can be shared. Buttons appear for what you may change, and ask before they act.</p>
   <form method="dialog"><button autofocus>close</button><button type="button" @click=${turnTheme}>dark or light</button></form></dialog>`;
 
 function tab([path, [title]]) {
@@ -174,7 +175,7 @@ function shell() {
       <span class="live ${warning ? "off" : ""}">${sign(warning ? "away" : "running")}${warning ? "stale" : "live"}</span>
       <button class="keys" @click=${() => $("#help").showModal()} aria-label="Keys and help">?</button>
     </header>
-    <div role="status">${warning ? html`<p class="outage">${sign("critical")} ${warning}</p>` : nothing}</div>
+    <div role="status">${warning ? html`<p class="outage">${sign("critical")} ${warning}</p>` : nothing}</div>${confirmation(ui)}
     ${isReady && !failure ? template(ui) : page("", PAGES[ui.path[0]][0], failure ?? (warning ? "" : "loading …"))}${help}`;
 }
 
@@ -193,6 +194,7 @@ function paint() {
   clearTimeout(timer);
   [timer, isScheduled, paintedAt] = [null, false, performance.now()];
   render(shell(), $("#page"));
+  showDialog();
   const urgent = model.summary ? problems().filter((one) => one.severity === "critical") : [];
   document.title = `${urgent.length ? `(${urgent.length}) ` : ""}${ui.path[1] ? $("h1").textContent : PAGES[ui.path[0]][0]} · mesos-actor`;
   if (urgent.length > announced) say(`${urgent.length} critical problems. ${urgent.at(-1).title}`);
@@ -245,7 +247,7 @@ function paintMap() {
 
 let lastKey = "";
 addEventListener("keydown", (event) => {
-  if (event.target.matches("input") || event.ctrlKey || event.metaKey || event.altKey || $("#help")?.open) {
+  if (event.target.matches("input") || event.ctrlKey || event.metaKey || event.altKey || $("dialog[open]")) {
     if (event.key === "Escape") event.target.blur?.();
     return;
   }

@@ -1,8 +1,9 @@
 // The views of the cluster: overview, hosts, roles, masters, events.
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
+import { hostActions } from "./actions.js";
 import { HOST_STATES, KINDS, colourOf, findHosts, model, nowUs, usedOn } from "./model.js";
-import { PAGE_OF, RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, filter, filtered, hostLink, list } from "./parts.js";
+import { PAGE_OF, RESOURCES, amount, bar, bytes, chips, clock, command, empty, filter, filtered, hostLink, list } from "./parts.js";
 import { number, page, plural, roleName, roleText, sign, since, span, stateChips, stateWord, swatch, to } from "./parts.js";
 import { kinds, map, problem, problems, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
 import { fact } from "./work.js";
@@ -88,7 +89,7 @@ export function host(ui) {
     h.name,
     stateWord(tile?.state ?? h.state),
     html`<section class="facts" tabindex="0" aria-label="Facts">
-      ${problemsOf(isNamed)}
+      ${hostActions(ui, h)}${problemsOf(isNamed)}
       <dl>
         ${problems().some(isNamed) ? nothing : h.conditions.map((one) => fact(one.kind, `${one.text} (for ${since(one.since_us)})`))}
         ${h.cordon ? fact("Cordoned", `since ${clock(h.cordon.since_us, false)}${h.cordon.reason ? `: ${h.cordon.reason}` : ""}`) : nothing}
@@ -98,7 +99,7 @@ export function host(ui) {
         ${fact("Resources", h.resources.replaceAll(";", "; "))}${fact("Isolation", h.warning ? `${h.isolation}: ${h.warning}` : h.isolation)}
         ${fact("Address", h.address)}${fact("Version", h.version)}${fact("Id", html`<code>${h.id}</code>`)}
       </dl>
-      ${h.state === "gone" ? nothing : command(commandLine(h.cordon ? "uncordon" : "drain", h.name))}${recentEvents(stories)}
+      ${recentEvents(stories)}
     </section>
     <section class="rest tall"><header><h2>Tasks</h2><p><a href=${filtered("tasks", `host:${h.name}`)}>filter them</a></p></header>${taskList(ui, tasks, "host")}</section>`,
   );

@@ -11,6 +11,7 @@ export const model = {
   usage: null,
   where: null,
   output: null,
+  rights: null,
   hosts: [],
   groups: [],
   byNumber: new Map(),
@@ -120,7 +121,7 @@ export function take(name, data) {
     model.clockOffset = data.now_us - Date.now() * 1000;
     model.hasLeader = data.led_us === data.now_us;
     model.heardAt = data.led_us;
-  } else if (["summary", "view", "usage", "where"].includes(name)) {
+  } else if (["summary", "view", "usage", "where", "rights"].includes(name)) {
     const wereFailing = String(model.summary?.failing_hosts ?? "");
     model[name] = data;
     if (name === "summary" && String(data.failing_hosts) !== wereFailing) model.hosts.forEach(settle);

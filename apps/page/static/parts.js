@@ -110,7 +110,7 @@ async function copy({ currentTarget: button }) {
   setTimeout(() => (button.textContent = "copy"), 1500);
 }
 export const command = (text) =>
-  text ? html`<span class="command"><code>${text}</code><button @click=${copy} aria-label="Copy the command ${text}">copy</button></span>` : nothing;
+  text ? html`<span class="command"><code>${text}</code><button type="button" @click=${copy} aria-label="Copy the command ${text}">copy</button></span>` : nothing;
 
 export const empty = (text) => html`<p class="empty">${text}</p>`;
 

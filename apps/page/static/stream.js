@@ -11,11 +11,22 @@ if (given) {
   history.replaceState(null, "", location.pathname + location.hash);
 }
 
-function request(path, params, signal) {
+function request(path, params, signal, body) {
   const token = localStorage.getItem("token");
   // The base drops a name and password in the address, which fetch refuses.
   const url = new URL(`${path}?${new URLSearchParams(params)}`, location.origin + location.pathname);
-  return fetch(url, { signal, headers: token ? { Authorization: `Bearer ${token}` } : {} });
+  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
+  return fetch(url, { signal, headers, body, method: body ? "POST" : "GET" });
+}
+
+/** Send an action. Resolves to "" if the leader has accepted it, and otherwise to the reason. */
+export async function act(action) {
+  try {
+    const response = await request("action", {}, null, JSON.stringify(action));
+    return response.ok ? "" : (await response.text()) || `The server answered with status ${response.status}`;
+  } catch {
+    return "The page's server has not answered; whether it was done is not known";
+  }
 }
 
 /** The parts of a view, once. Rejects if the server does not answer with them. */

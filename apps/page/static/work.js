@@ -2,6 +2,7 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { repeat } from "./vendor/lit-html/directives/repeat.js";
+import { frameworkActions, taskActions } from "./actions.js";
 import { model, nowUs } from "./model.js";
 import { PAGE_OF, RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, filter, filtered, list } from "./parts.js";
 import { number, page, plural, roleName, since, span, stateChips, stateWord, to } from "./parts.js";
@@ -127,7 +128,7 @@ export function framework(ui) {
     f.name,
     html`${f.kind === "cron" ? "cron job" : f.kind} ${stateWord(state, hasProblem ? "needs attention" : words)}`,
     html`<section class="facts" tabindex="0" aria-label="Facts">
-      ${problemsOf((one) => one.framework_id === f.id)}
+      ${frameworkActions(ui, f)}${problemsOf((one) => one.framework_id === f.id)}
       ${funnels.map(funnel)}
       <dl>
         ${f.kind === "service" && p ? [fact("Ready", `${p.ready} of ${p.wanted}`), fact("Version", rollout(f))] : nothing}
@@ -173,6 +174,7 @@ export function task(ui) {
     t.task_id,
     html`${stateWord(t.state)} ${isLive ? `for ${since(t.since_us)}` : `${since(t.since_us)} ago`} on <a href=${to("hosts", t.agent_id)}>${t.host}</a>`,
     html`<section class="facts" tabindex="0" aria-label="Facts">
+      ${isLive ? taskActions(ui, t) : nothing}
       ${t.message ? html`<h2>Why</h2><p class="answer">${t.message}</p><p>${t.blame}</p>` : nothing}
       <h2 class=${t.message ? "part" : ""}>States</h2>
       <ul class="events">${t.history.map(([us, state, reason, message]) => html`<li><time>${clock(us)}</time><span>${state.toLowerCase()}${message || reason ? `: ${message || reason}` : ""}</span></li>`)}</ul>

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import errno
 import os
-import shutil
 import stat
 import threading
 import time
@@ -22,21 +21,19 @@ from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of, sandboxes_of
 from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.removal import remove_all
 from mesos_actor.isolation.sandbox_listing import list_files
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
-from mesos_actor.protocol.messages.listings import FileList, ListFiles
+from mesos_actor.protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
 from mesos_actor.protocol.senders import Sender, may_send
 
 MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""
-
-MAX_LISTINGS = 100
-"""Limit on listings that wait for their thread."""
 
 DELETIONS_PER_S = 100
 MAX_DELETIONS = 10_000
@@ -127,34 +124,9 @@ def free_bytes_of(path: Path) -> int:
 
 def remove_tree(path: Path) -> bool:
     """Delete a sandbox regardless of the permissions that its task set. Returns whether it is gone."""
-    if os.geteuid() == 0:  # permissions do not restrict root
-        return _remove_as_root(path)
-
-    def open_up(_call: object, name: str, _error: object) -> None:
-        """Restore access to a directory that the task made inaccessible, and retry the failed call."""
-        parent = Path(name).parent
-        for folder in (parent, Path(name)):
-            if folder != path.parent and folder.is_dir() and not folder.is_symlink():
-                folder.chmod(0o700)
-        if Path(name).is_symlink() or not Path(name).is_dir():
-            Path(name).unlink(missing_ok=True)
-
-    for _ in range(3):  # a directory can be listed only after its permissions are restored
-        try:
-            shutil.rmtree(path, onerror=open_up)
-        except OSError:
-            continue
-        if not os.path.lexists(path):
-            return True
-    return not os.path.lexists(path)
-
-
-def _remove_as_root(path: Path) -> bool:
-    """Delete using descriptors only. Another task of the same user may replace a directory with a symlink, so a failed
-    operation must not be retried by path."""
-    for _ in range(3):
+    for _ in range(3):  # another task of the same user may still write there
         with contextlib.suppress(OSError):
-            shutil.rmtree(path)
+            remove_all(path)
         if not os.path.lexists(path):
             return True
     return False
@@ -238,7 +210,7 @@ class FileSandbox:
         if self._listings > MAX_LISTINGS:
             reply(FileList(message.operation_id, error=f"{MAX_LISTINGS} listings are waiting; ask again later"))
         else:
-            self._threads.run(work, reply, "listings")
+            self._threads.run(work, reply, f"list {message.framework_id}")  # a large one delays no other
 
     def _collect_for(self, sender: Address, message: CollectGarbage) -> None:
         if sender not in self._askers:
@@ -336,7 +308,8 @@ def _last_change_s(sandbox: Path) -> float:
     newest = 0.0
     for path in (sandbox, sandbox / "stdout", sandbox / "stderr"):
         try:
-            newest = max(newest, path.lstat().st_mtime)
+            found = path.lstat()
         except OSError:
             continue
+        newest = max(newest, min(found.st_mtime, found.st_ctime))  # a task can set the first to the future
     return newest

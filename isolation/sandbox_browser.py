@@ -55,7 +55,7 @@ class SandboxBrowser:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, InspectPath) and may_send(ACCEPTS, principal, message):
             work = functools.partial(inspect_path, self._work_dir, message)
-            self._threads.run(work, lambda found: self._outlet.send(sender, found, cause))
+            self._threads.run(work, lambda found: self._outlet.send(sender, found, cause), message.framework_id)
         else:
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 

@@ -16,7 +16,7 @@ from mesos_actor.protocol import audit
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
 from mesos_actor.protocol.messages.bounds import MAX_OUTCOME_BYTES
-from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS
+from mesos_actor.protocol.messages.events import EVENT_KINDS, newest_events
 from mesos_actor.protocol.messages.hosts import Maintenance
 from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.registry import (
@@ -320,7 +320,7 @@ def _append_events(state: RegistryState, _cluster: ClusterRecord, command: Appen
     known = state.known(EventsRecord, command.topic)
     before = known.events if isinstance(known, EventsRecord) else ()
     new = (event for event in command.events if not before or event.position > before[-1].position)
-    record = EventsRecord(command.topic, (*before, *new)[-MAX_EVENTS:])
+    record = EventsRecord(command.topic, newest_events((*before, *new)))
     state.put(record)
     return Applied((record,))
 

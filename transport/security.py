@@ -177,6 +177,8 @@ def user_key(key_dir: Path | None = None) -> Keys:
         _create_file(where / "cluster.key", zmq.curve_keypair()[1], 0o600)
     if (where / "cluster.key").exists():
         _check_private(where)
+        with contextlib.suppress(OSError, SecurityError):  # the directory may be read-only
+            _make_directory(where / "authorized")
         _publish(where, "cluster.pub", _read_secret(where / "cluster.key"))
     return load_keys(where)
 

@@ -79,6 +79,7 @@ class ZmqTransport(ReceivingHalf):
         self._descriptor_limit = limit
         self._handshakes = Handshakes(limit)
         self._max_connections = min(self._settings.max_connections, limit * 3 // 4)
+        self._max_client_connections = min(self._settings.max_client_connections, max(1, self._max_connections // 2))
         self._intake = Intake()
         self._turns = self._intake.turns
         self._untold = {}

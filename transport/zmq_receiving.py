@@ -59,6 +59,7 @@ class ReceivingHalf(IntakePart):
     _unproven: list[Connection]
     _handshakes: Handshakes
     _max_connections: int
+    _max_client_connections: int
     _making_room = False
     #: Whether `_finish_closing` is scheduled.
     _finishing = False
@@ -284,7 +285,7 @@ class ReceivingHalf(IntakePart):
             objection = REVOKED  # between its handshake and its first frame
         elif len(self._connections) >= self._max_connections:
             objection = FULL
-        elif not is_trusted(principal) and self._connections.count(principal) >= self._settings.max_client_connections:
+        elif not is_trusted(principal) and self._connections.count(principal) >= self._max_client_connections:
             objection = TOO_MANY
         else:
             self._connections.add(connection)

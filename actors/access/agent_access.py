@@ -3,14 +3,29 @@
 from __future__ import annotations
 
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.agents import UpdateAccess
 from mesos_actor.protocol.messages.registry import AccessRecord
+from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.senders import Sender
 
 ACCESS_KEY = "access"
+MIN_DEFAULT_DISK_MIB = 100
+
+
+def with_default_disk(resources: Resources, owner: str, access: Access, settings: AgentSettings) -> Resources:
+    """Return the resources of a container. A team's that requests no `disk` gets the same share of the agent's disk as
+    it has of its memory, so that its quota also bounds what it writes."""
+    total = settings.resources
+    if not access.enforced or access.has(owner, "all") or settings.isolation == "process" or resources.disk_bytes():
+        return resources
+    if not (total.disk_bytes() and total.mem_bytes()):
+        return resources
+    share_mib = total.disk_bytes() * resources.mem_bytes() // total.mem_bytes() >> 20
+    return resources + Resources.of(disk=max(share_mib, MIN_DEFAULT_DISK_MIB))
 
 
 class AgentAccess:

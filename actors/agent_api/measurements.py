@@ -192,5 +192,5 @@ class Measurements:
                 ],
             )
 
-        if not self._requests.measure(ctx, measured):
+        if not self._requests.measure(ctx, measured, reader):
             raise CallError(503, STATUS_TEXTS[503])

@@ -14,6 +14,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local
 from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from mesos_actor.protocol.messages.containers import (
@@ -25,10 +26,10 @@ from mesos_actor.protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from mesos_actor.protocol.messages.listings import FileList, ListFiles
+from mesos_actor.protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import TRUSTED, may_act_for
+from mesos_actor.protocol.ownership import LOCAL, may_act_for
 from mesos_actor.protocol.senders import Sender
 
 SANDBOX = local("sandbox")
@@ -119,7 +120,7 @@ class ClientRequests:
         self._workload = workload
         self._usage_max_age_us = settings.usage_interval_ms * 1_000
         self._waiting: dict[OperationId, _Waiting] = {}
-        self._on_usage: list[OnUsage] = []
+        self._on_usage: list[tuple[Principal, OnUsage]] = []
         self._number = 0
         self._usages: dict[ContainerId, Usage] = {}
         self._measured_us: int | None = None
@@ -129,10 +130,13 @@ class ClientRequests:
         for name, waiting in list(self._waiting.items()):
             if ctx.now_us - waiting.since_us < DEADLINE_US:
                 break
-            del self._waiting[name]
-        own = 0 if ctx.principal in TRUSTED else sum(one.principal == ctx.principal for one in self._waiting.values())
-        if len(self._waiting) + own >= MAX_WAITING:
-            self._refuse(ctx, asker, question, "full", f"the agent answers {len(self._waiting)} questions already")
+            if not isinstance(waiting.question, ListFiles):  # a slow listing still has its place in the port
+                del self._waiting[name]
+        alike, limit = list(self._waiting.values()), MAX_WAITING
+        if isinstance(question, ListFiles):
+            alike, limit = [one for one in alike if isinstance(one.question, ListFiles)], MAX_LISTINGS
+        if is_full_for(ctx.principal, len(alike), limit, (one.principal for one in alike)):
+            self._refuse(ctx, asker, question, "full", f"the agent answers {len(alike)} questions already")
             return None
         self._number += 1
         name = OperationId(f"q{self._number}")
@@ -202,13 +206,13 @@ class ClientRequests:
             if name is not None:
                 ctx.send(CONTAINERIZER, MeasureContainers(tuple(self._workload.containers), name))
 
-    def measure(self, ctx: Context, then: OnUsage) -> bool:
+    def measure(self, ctx: Context, then: OnUsage, reader: Principal = LOCAL) -> bool:
         """Call `then` with the next measurement of all containers. Returns False if too many callers wait."""
-        if len(self._on_usage) >= MAX_WAITING:
+        if is_full_for(reader, len(self._on_usage), MAX_WAITING, (one for one, _ in self._on_usage)):
             return False
         if not self._on_usage:
             ctx.send(CONTAINERIZER, MeasureContainers(tuple(self._workload.containers)))
-        self._on_usage.append(then)
+        self._on_usage.append((reader, then))
         return True
 
     @handles(ContainerUsage, sender=Sender.PORT)
@@ -216,7 +220,7 @@ class ClientRequests:
         self._usages = {usage.container_id: usage for usage in message.usages}
         self._measured_us = ctx.now_us
         while self._on_usage:
-            self._on_usage.pop()(ctx, self._usages)
+            self._on_usage.pop()[1](ctx, self._usages)
         waiting = self._waiting.pop(message.operation_id, None)
         if waiting is not None and isinstance(waiting.question, Query):
             self._answer(ctx, waiting.asker, waiting.principal, waiting.question, self._usage_rows())

@@ -8,8 +8,8 @@ and remains after the task's own record is deleted.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from itertools import islice
 
+from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.base import Record
 from mesos_actor.protocol.messages.records import StreamRecord, TaskRecord
@@ -32,7 +32,8 @@ def acknowledged_streams(records: Mapping[str, Record]) -> dict[str, StreamRecor
 
 class EndedTasks:
     """At most `limit` tasks, each with the key of its record. The oldest are evicted in batches of a tenth of the
-    limit: deleting one per ended task would make up a quarter of the agent's writes."""
+    limit: deleting one per ended task would make up a quarter of the agent's writes. The top-level role
+    with most tasks loses them."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -57,8 +58,8 @@ class EndedTasks:
         self._tasks[self._newest] = (key, task)
         if len(self._tasks) <= self._limit:
             return []
-        oldest = list(islice(self._tasks, 1 + self._limit // 10))
-        return [self._tasks.pop(number)[0] for number in oldest]
+        numbers, teams = list(self._tasks), [task.role.partition("/")[0] for task in self]
+        return [self._tasks.pop(numbers[at])[0] for at in sorted(evicted(teams, 1 + self._limit // 10))]
 
     def restore(self, records: Iterable[tuple[str, TaskReport]]) -> list[str]:
         """Load the persisted tasks. Returns the keys of the records beyond the limit."""

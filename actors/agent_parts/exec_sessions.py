@@ -20,6 +20,7 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.access import AGENT_USER
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.fair_bounds import evicted, is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
@@ -197,8 +198,8 @@ class ExecSessions:
         entry = self.container(principal, request.container_id)
         launch = self.launch_of(entry)
         _check_signal(request.signal)
-        if len(self.signals) >= MAX_PENDING_SIGNALS:
-            raise ExecRefused("full", f"{MAX_PENDING_SIGNALS} signals are being sent already; try again")
+        if is_full_for(principal, len(self.signals), MAX_PENDING_SIGNALS, (one for one, _ in self.signals.values())):
+            raise ExecRefused("full", f"{len(self.signals)} signals are being sent already; try again")
         operation_id = self._next_id()
         self.signals[operation_id] = (principal, then)
         ctx.log("signal", principal=principal, container=request.container_id, signal=request.signal)
@@ -313,7 +314,8 @@ class ExecSessions:
         session.end = result
         self._ended[result.session] = session
         if len(self._ended) > MAX_ENDED:
-            del self._ended[next(iter(self._ended))]
+            (at,) = evicted([one.account for one in self._ended.values()], 1)
+            del self._ended[list(self._ended)[at]]
         waiting, session.waiting = session.waiting, {}
         for _, then in waiting.values():
             then(ctx, result)

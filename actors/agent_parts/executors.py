@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from mesos_actor.actors.access.agent_access import with_default_disk
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.launches import (
     TaskOutcome,
@@ -57,6 +58,7 @@ from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, 
 from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import ExecutorInfo, Status, Task
 from mesos_actor.protocol.ownership import PREEMPTION, TRUSTED, may_act_for
+from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -129,8 +131,8 @@ class Executors:
         """Return the executor for a new task, or the reason why there is none. Launches its container if needed."""
         executor = framework.executors.get(info.executor_id)
         if executor is None:
-            if self._workload.executor_count >= self._settings.max_executors:
-                return f"The agent runs {self._settings.max_executors} executors already (max_executors)"
+            if self._workload.is_full_for(framework.info.principal, self._settings.max_executors, executors=True):
+                return f"The agent runs {self._workload.executor_count} executors already (max_executors)"
             name = run_id(info.executor_id, ctx.rng.getrandbits(48))
             executor = Executor(framework.framework_id, role, info, name)
             self._workload.add_executor(framework, executor)
@@ -144,7 +146,8 @@ class Executors:
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
             launch = with_access(launch, self._workload.access.enforced, secrets)
-            ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal))
+            size = self._with_default_disk(executor, launch.resources)
+            ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=framework.info.principal))
             executor.size_told = executor.total.now()
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:
@@ -158,7 +161,12 @@ class Executors:
         size = executor.total.now()
         if size != executor.size_told and executor.container_id in self._workload.containers:
             executor.size_told = size
-            ctx.send(CONTAINERIZER, UpdateContainer(executor.container_id, *size))
+            resources = self._with_default_disk(executor, size[0])
+            ctx.send(CONTAINERIZER, UpdateContainer(executor.container_id, resources, size[1]))
+
+    def _with_default_disk(self, executor: Executor, resources: Resources) -> Resources:
+        owner = self._workload.frameworks[executor.framework_id].info.principal
+        return with_default_disk(resources, owner, self._workload.access, self._settings)
 
     @timer(RESIZE_TIMER)
     def on_resize_timer(self, ctx: Context, name: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from mesos_actor.actors.actor import Context
+from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.base import Record
 from mesos_actor.protocol.messages.records import AgentFrameworkRecord
@@ -38,7 +39,8 @@ class SandboxOwners:
         self._owners[framework_id] = kept
         ctx.persist(OWNER_PREFIX + framework_id, AgentFrameworkRecord(framework_id, kept))
         if len(self._owners) > MAX_OWNERS:
-            oldest = next(iter(self._owners))
+            (at,) = evicted([one.principal for one in self._owners.values()], 1)
+            oldest = list(self._owners)[at]
             del self._owners[oldest]
             ctx.persist(OWNER_PREFIX + oldest, None)
 

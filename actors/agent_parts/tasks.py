@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from mesos_actor.actors.access.agent_access import with_default_disk
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
@@ -69,6 +70,7 @@ class Tasks:
         resources: AgentResources,
     ) -> None:
         self._resources = resources
+        self._settings = settings
         self._max_tasks = settings.max_tasks
         self._keeps_limits = settings.isolation != "process"
         self._pids_limit = settings.container_pids_limit
@@ -114,8 +116,10 @@ class Tasks:
             elif framework.leaving:
                 text = "The framework was removed and what it ran is being ended"
                 self._reports.drop_once(ctx, master, framework_id, task.task_id, Reason.FRAMEWORK_REMOVED, text)
-            elif self._workload.run_count >= self._max_tasks:
-                text = f"The agent holds {self._max_tasks} tasks already (max_tasks)"
+            elif 2 * self._workload.run_count >= self._max_tasks and self._workload.is_full_for(
+                framework.info.principal, self._max_tasks
+            ):
+                text = f"The agent holds {self._workload.run_count} tasks already (max_tasks)"
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, text)
             elif not self._keeps_limits and _has_limits(task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
@@ -171,7 +175,9 @@ class Tasks:
         if self._http_endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
         if command.secrets or self._workload.access.enforced:
-            launch = with_access(launch, self._workload.access.enforced, order.secrets)
+            access, owner = self._workload.access, framework.info.principal
+            size = with_default_disk(launch.resources, owner, access, self._settings)
+            launch = with_access(replace(launch, resources=size, principal=owner), access.enforced, order.secrets)
         ctx.send(CONTAINERIZER, launch)
 
     def _assign(

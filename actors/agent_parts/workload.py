@@ -18,6 +18,7 @@ from mesos_actor.actors.agent_parts.sandbox_owners import SandboxOwners
 from mesos_actor.actors.agent_parts.update_streams import Stream
 from mesos_actor.actors.task_history import brief
 from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.history import LaunchOrigin
@@ -298,6 +299,16 @@ class Workload:
         if len(self.former_frameworks) > MAX_FORMER_FRAMEWORKS:
             del self.former_frameworks[next(iter(self.former_frameworks))]
         return True
+
+    def is_full_for(self, principal: Principal, limit: int, *, executors: bool = False) -> bool:
+        """Whether `limit` refuses another task, or executor, of `principal`. Teams share it by `is_full_for`."""
+        count = self.executor_count if executors else self.run_count
+        if not self.access.enforced:
+            return count >= limit
+        owners = (
+            one.info.principal for one in self.frameworks.values() for _ in (one.executors if executors else one.runs)
+        )
+        return is_full_for(principal, count, limit, owners)
 
     def add_run(self, framework: HostedFramework, run: TaskRun) -> None:
         framework.runs[run.task.task_id] = run

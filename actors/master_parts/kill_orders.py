@@ -10,11 +10,12 @@ from collections.abc import Iterator
 
 import msgspec
 
+from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 
 MAX_ORDERS = 1_000
-"""Limit on pending orders; further ones are refused."""
+"""Limit on pending orders; further ones are refused. A client gets half of what others leave."""
 PATIENCE_US = 3_000_000
 """Timeout for the agent's confirmation; after it, the order is reported to the operator as unconfirmed."""
 
@@ -46,7 +47,8 @@ class KillOrders:
         """Add an order. A retry does not extend its timeout. Returns False if too many are pending."""
         key = (order.asker, order.message.operation_id)
         known = self._waiting.get(key)
-        if known is None and len(self._waiting) >= MAX_ORDERS:
+        owners = (one.principal for one in self._waiting.values())
+        if known is None and is_full_for(order.principal, len(self._waiting), MAX_ORDERS, owners):
             return False
         order.since_us = order.since_us if known is None else known.since_us
         self._waiting[key] = order

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.kill_orders import MAX_ORDERS, PATIENCE_US, KillOrder, KillOrders
+from mesos_actor.actors.master_parts.kill_orders import PATIENCE_US, KillOrder, KillOrders
 from mesos_actor.actors.master_parts.reconciliation import explicit
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.cluster_state import MAX_KILLS
@@ -124,7 +124,7 @@ class Kills:
         if self.orders.put(order):
             self.timers.arm(ctx, "kill-orders", LOOK_US)
         else:
-            self._answer_order(ctx, order, "full", f"{MAX_ORDERS} kills wait for their agents; ask again later")
+            self._answer_order(ctx, order, "full", "Too many kills wait for their agents; ask again later")
 
     def _answer_order(self, ctx: Context, order: KillOrder, reason: str = "", text: str = "") -> None:
         self.orders.done(order)

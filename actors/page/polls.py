@@ -5,7 +5,6 @@ There is one poll for all pages, and none while no page is open.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -13,9 +12,10 @@ import msgspec
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.gateway_parts.mirroring.feed import Feed
+from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import Address, Node, OperationId, address, node_of
 from mesos_actor.protocol.messages.clients import Query, QueryResult
-from mesos_actor.protocol.messages.events import MAX_EVENTS, TOPIC_OF
+from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF
 from mesos_actor.protocol.messages.raft import DescribeMember, MemberDescription
 from mesos_actor.protocol.senders import Sender
 
@@ -89,13 +89,11 @@ class Polls:
         """Append the new events, and keep as many of each topic as the leader does."""
         last = _position(self.events[-1]) if self.events else ()
         if new := [row for row in rows if _position(row) > last]:
-            kept, counts = [], Counter[str]()
-            for row in reversed((*self.events, *new)):
-                topic = TOPIC_OF.get(row["kind"], "")
-                counts[topic] += 1
-                if counts[topic] <= MAX_EVENTS:
-                    kept.append(row)
-            self.events = kept[::-1]
+            rows, gone = [*self.events, *new], set[int]()
+            for topic in EVENT_KINDS:
+                own = [at for at, row in enumerate(rows) if TOPIC_OF.get(row["kind"], "cluster") == topic]
+                gone |= {own[at] for at in evicted([rows[at].get("owner", "") for at in own], len(own) - MAX_EVENTS)}
+            self.events = [row for at, row in enumerate(rows) if at not in gone]
 
     @handles(MemberDescription, sender=Sender.ASKED)
     def on_description(self, ctx: Context, sender: Address, message: MemberDescription) -> None:

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import functools
 from collections.abc import Callable, Collection
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -33,7 +34,7 @@ from mesos_actor.isolation.pipeline.isolator import (
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
-from mesos_actor.protocol.messages.values import Statistics, TaskLimits
+from mesos_actor.protocol.messages.values import HugePages, Statistics, TaskLimits
 
 MIB = 1 << 20
 WATCH_AFTER_S = 1.0
@@ -93,7 +94,10 @@ class CgroupIsolator(BaseIsolator):
     # -- launching and limits ---------------------------------------------------------------------------------------
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
-        writes = _writes(limits_of(launch, self._pids_limit, self._disk(launch, sandbox)))
+        limits = limits_of(launch, self._pids_limit, self._disk(launch, sandbox))
+        if launch.private and "hugetlb" in self._tree.controllers:
+            limits = without_other_huge_pages(limits, _page_sizes_bytes())
+        writes = _writes(limits)
         self._check_controllers(writes)
         try:
             cgroup = self._made(launch.container_id, writes)
@@ -293,6 +297,19 @@ def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk |
         huge_pages=asked.hugetlb,
         devices=() if disk is None else (_device_limit(disk, asked),),
     )
+
+
+def without_other_huge_pages(limits: Limits, page_sizes_bytes: Collection[int]) -> Limits:
+    """Return `limits` with a limit of 0 for each page size that it does not name. No memory limit counts huge pages."""
+    named = {pages.page_bytes for pages in limits.huge_pages}
+    others = (HugePages(size, 0) for size in sorted(page_sizes_bytes) if size not in named)
+    return replace(limits, huge_pages=(*limits.huge_pages, *others))
+
+
+@functools.cache
+def _page_sizes_bytes() -> tuple[int, ...]:
+    found = Path("/sys/kernel/mm/hugepages").glob("hugepages-*kB")
+    return tuple(int(path.name.removeprefix("hugepages-").removesuffix("kB")) << 10 for path in found)
 
 
 def _device_limit(disk: Disk, asked: TaskLimits) -> DeviceLimit:

@@ -23,6 +23,7 @@ Fields, all optional, built by plan.fields_of:
     masked           paths to hide; missing ones are skipped
     read_only_paths  paths to make read-only
     hidden, kept     directories to cover, and those in them that stay (privacy/hiding.py)
+    own_memory       with hidden: a directory to replace with an empty, writable file system in memory
     landlock         "required" or "optional": enter a Landlock domain
     cwd              working directory in the container; never created
     stop_signal      with a pid namespace: the signal that the command gets when the waiter gets SIGTERM
@@ -56,7 +57,7 @@ KNOWN = frozenset(
         *("namespaces", "joined", "uid_map", "gid_map", "hostname", "loopback"),
         *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "shm_bytes", "tmp_bytes", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
-        *("hidden", "kept", "landlock"),
+        *("hidden", "kept", "own_memory", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
     )
 )
@@ -88,7 +89,7 @@ def enter(fields: dict[str, Any]) -> None:
     if "mount" in kinds:
         mounts.furnish(fields, taken or mounts.Taken(fields))
     if "hidden" in fields:
-        hiding.hide(fields["hidden"], fields["kept"])
+        hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
     if family is not None:
         family.become_command(lambda: privileges.reduce_init(fields))
     if fields.get("terminal"):

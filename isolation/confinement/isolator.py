@@ -13,7 +13,6 @@ Mesos: isolators filesystem/linux, docker/runtime, volume/*, namespaces/*, linux
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -46,6 +45,7 @@ from mesos_actor.isolation.pipeline.group_volumes import source_of
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
 from mesos_actor.isolation.pipeline.paths import directory_name
 from mesos_actor.isolation.pipeline.volume_paths import hand_over
+from mesos_actor.isolation.removal import remove_all
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -193,7 +193,7 @@ class RootIsolator(BaseIsolator):
     def _rooted(self, layers: RootfsPlan, container_id: ContainerId) -> tuple[str, Overlay | None, RootfsPlan]:
         """Prepare the image as a root. Returns its directory, the overlay to mount (None for a copy) and its layers."""
         own = self._own(container_id)
-        self._remove(own)  # left by an agent that died after preparing this launch
+        remove_all(own)  # left by an agent that died after preparing this launch
         upper, work = own / "upper", own / "work"
         short = (
             max(len(":".join(layers.lower)), *(len(os.fsencode(str(path))) for path in (upper, work)))
@@ -287,7 +287,7 @@ class RootIsolator(BaseIsolator):
 
     def cleanup(self, container_id: ContainerId) -> None:
         try:
-            self._remove(self._own(container_id))
+            remove_all(self._own(container_id))
             self._store.release(container_id)
         except OSError as error:
             raise IsolatorError("sandbox", f"root: cannot remove {error.filename}: {error.strerror}") from None
@@ -301,22 +301,6 @@ class RootIsolator(BaseIsolator):
 
     def _own(self, container_id: ContainerId) -> Path:
         return self._roots / directory_name("container_id", container_id)
-
-    @staticmethod
-    def _remove(path: Path) -> None:
-        """Remove `path` recursively, including directories that their owner made unreadable."""
-        if not path.exists():
-            return
-
-        def again(function: object, name: str, _: object) -> None:
-            os.chmod(Path(name).parent, 0o700)  # noqa: PTH101
-            if Path(name).is_dir() and not Path(name).is_symlink():
-                os.chmod(name, 0o700)  # noqa: PTH101
-                shutil.rmtree(name)
-            else:
-                Path(name).unlink(missing_ok=True)
-
-        shutil.rmtree(path, onerror=again)
 
 
 def _group_volumes(launch: LaunchContainer, sandbox: str) -> Iterator[Volume]:

@@ -39,7 +39,7 @@ READ_AGAIN_BYTES = 16 << 20
 """A longer log is not reread after the exit, because the engine would resend all of it."""
 NOBODY = 65_534
 MAX_PULLS = 4
-"""Images fetched at the same time; the others wait."""
+"""Images fetched at the same time for one team; the others wait."""
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
 

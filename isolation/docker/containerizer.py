@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
+from weakref import WeakValueDictionary
 
 import psutil
 from msgspec.structs import replace
@@ -44,6 +45,7 @@ from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of, sandboxes_of
 from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
@@ -72,7 +74,8 @@ MAX_MEASUREMENTS_WAITING = 4
 class _Container:
     """`exit` is set when it has ended, `state` once it was started; neither: it is being prepared."""
 
-    def __init__(self, recovery: int) -> None:
+    def __init__(self, recovery: int, team: str = "") -> None:
+        self.team = team
         self.watch: ContainerThread | None = None
         self.state: EngineState | None = None
         self.exit: ContainerExited | None = None
@@ -124,7 +127,7 @@ class DockerContainerizer:
         self._listed = False
         self._away = ""
         self._waiting: list[Message] = []
-        self._pulls = threading.Semaphore(MAX_PULLS)
+        self._pulls = WeakValueDictionary[str, threading.Semaphore]()
         self._measuring = 0
 
     # -- the port ---------------------------------------------------------------------------------------------------
@@ -192,6 +195,7 @@ class DockerContainerizer:
     # -- launching --------------------------------------------------------------------------------------------------
 
     def _on_launch(self, message: LaunchContainer) -> None:
+        teams = (one.team for one in self._containers.values())
         container_id = message.container_id
         failed = self._ends.failed(container_id)
         known = self._containers.get(container_id)
@@ -202,8 +206,8 @@ class DockerContainerizer:
                 self._ends.tell(ContainerStarted(container_id, known.state.pid))
             if known.exit is not None:
                 self._ends.tell(known.exit)
-        elif len(self._containers) >= MAX_CONTAINERS:
-            self._fail(container_id, "spawn", f"this agent holds {MAX_CONTAINERS} Docker containers, its bound")
+        elif is_full_for(message.team, len(self._containers), MAX_CONTAINERS, teams):
+            self._fail(container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, its bound")
         else:
             self._launch(message)
 
@@ -241,12 +245,13 @@ class DockerContainerizer:
         launch: LaunchContainer | None,
         extra: dict[str, str] | None = None,
     ) -> _Container:
-        container = _Container(self._recoveries)
+        container = _Container(self._recoveries, launch.team if launch else "")
+        pulls = self._pulls.setdefault(container.team, threading.Semaphore(MAX_PULLS))
 
         def tell(kind: str, what: Any) -> None:
             self._calls.on_loop(lambda: self._on_watch(container_id, container, kind, what))
 
-        container.watch = ContainerThread(self._open, self._options, name, sandbox, tell, self._pulls, launch, extra)
+        container.watch = ContainerThread(self._open, self._options, name, sandbox, tell, pulls, launch, extra)
         self._containers[container_id] = container
         container.watch.begin()
         return container

@@ -12,7 +12,7 @@ from mesos_actor.isolation.cgroups.cgroup import is_cgroup_of
 from mesos_actor.isolation.cgroups.host import cgroup_of
 from mesos_actor.isolation.confinement.namespaces import KINDS
 from mesos_actor.isolation.docker import spec
-from mesos_actor.isolation.launcher.process_tree import children_of, marker_of
+from mesos_actor.isolation.launcher.process_tree import children_of, marker_of, stat_of
 from mesos_actor.isolation.pipeline.command import CommandError, argv_of, directory_of, environment_of, owner_of
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContext, ExecContexts
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
@@ -88,6 +88,8 @@ class Targets:
             pid = children[0]
         pidfd = os.pidfd_open(pid)  # before the checks, so that a pid that is reused after them is not followed
         try:
+            if (stat := stat_of(pid)) is not None and not stat.has_executed:  # its confinement may be incomplete
+                raise CommandError("the task's command has not started yet")
             yield Target(pid, pidfd, self._verified_cgroup(launch, pid), context)
         finally:
             os.close(pidfd)

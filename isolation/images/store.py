@@ -20,7 +20,6 @@ import ctypes
 import fcntl
 import hashlib
 import os
-import shutil
 import tempfile
 import threading
 from collections import Counter
@@ -39,6 +38,7 @@ from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer
 from mesos_actor.isolation.images.source import ImageSource, LayerBlob
 from mesos_actor.isolation.images.unpack import Unpacked, UnpackLimits
 from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.isolation.removal import remove_all
 from mesos_actor.runtime.checksummed import Unusable, seal, unseal
 
 MAX_IMAGE_BYTES = 64 << 30
@@ -110,7 +110,7 @@ class ImageStore:
                 (self._root / name).mkdir(mode=0o700, exist_ok=True)
             with contextlib.suppress(Cancelled), self._unpacking(None), self._locked():
                 for left in (self._root / "staging").iterdir():
-                    _remove(left)
+                    remove_all(left)
                 for link in (self._root / "s").iterdir():
                     if not link.exists():
                         link.unlink()
@@ -226,7 +226,7 @@ class ImageStore:
         try:
             yield staging
         finally:
-            _remove(staging)
+            remove_all(staging)
 
     def _unpack(
         self, source: ImageSource, layer: LayerBlob, staging: Path, reference: str, cancelled: threading.Event
@@ -374,14 +374,6 @@ class ImageStore:
 
 def _sealed(record: msgspec.Struct) -> bytes:
     return seal(_MAGIC, _VERSION, msgspec.json.encode(record))
-
-
-def _remove(path: Path) -> None:
-    """Remove a path in the store recursively."""
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)
 
 
 def _sync_directory(path: Path) -> None:

@@ -16,6 +16,7 @@ from typing import Any
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.exit_log import records_of
 from mesos_actor.isolation.launcher.input_pipe import InputPipe
+from mesos_actor.isolation.launcher.spawn import SpawnError
 from mesos_actor.isolation.launcher.wire import LOG_NAME
 
 
@@ -30,6 +31,7 @@ class Container:
         "deadline",
         "emptying",
         "ended",
+        "failure",
         "fed",
         "id",
         "input",
@@ -39,6 +41,7 @@ class Container:
         "pid",
         "pidfd",
         "relays",
+        "report",
         "spared",
         "started_s",
         "strays",
@@ -59,6 +62,10 @@ class Container:
         self.input: InputPipe | None = None
         #: The main process, leader of its session; 0: none was started.
         self.pid = 0
+        #: The pipe on which the main process reports its start; -1 once it has.
+        self.report = -1
+        #: Why the main process could not execute the command.
+        self.failure: SpawnError | None = None
         #: The range of the process's start time, in clock ticks since boot. With the pid, it identifies the process.
         self.times: tuple[int, int] = (0, 0)
         #: Monotonic time of the start by this launcher; else 0.
@@ -82,6 +89,11 @@ class Container:
         self.strays: set[int] = set()
         #: Processes that we lack permission to signal. They are not waited for.
         self.spared: set[int] = set()
+
+    @property
+    def command_pid(self) -> int:
+        """The main process once it has executed the command; else 0."""
+        return max(0, self.pid) if self.report < 0 and self.failure is None else 0
 
     def is_due(self) -> bool:
         """Whether to kill the remaining processes now: the grace period has expired, or there is none."""

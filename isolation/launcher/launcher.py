@@ -15,7 +15,7 @@ checkpoint before reporting an exit. The launcher exits after a period with no c
 exits stay in exits.log for the next launcher.
 """
 
-# ruff: noqa: PTH108, PTH208
+# ruff: noqa: PTH108
 from __future__ import annotations
 
 import contextlib
@@ -36,7 +36,7 @@ import msgpack
 from mesos_actor.isolation.launcher.container import Container
 from mesos_actor.isolation.launcher.exit_log import ExitLog, LogDamaged
 from mesos_actor.isolation.launcher.report_delay import ReportDelay
-from mesos_actor.isolation.launcher.spawn import UMASK, Program
+from mesos_actor.isolation.launcher.spawn import UMASK, Program, close_descriptors
 from mesos_actor.isolation.launcher.supervision import Watcher
 from mesos_actor.isolation.launcher.wire import (
     LISTING_CHUNK,
@@ -108,6 +108,7 @@ class Launcher:
         self._poll.register(self._woken, select.EPOLLIN)
         self._watcher = Watcher(self._log, say)
         self._watcher.recover()
+        self._poll.register(self._watcher.starts.fileno(), select.EPOLLIN)
         self._polled_pidfds: set[int] = set()
         self._polled_cgroups: dict[int, Container] = {}
         self._delay = ReportDelay()
@@ -191,6 +192,8 @@ class Launcher:
                     self._accept()
                 elif self._agent is not None and descriptor == self._agent.fileno():
                     self._read()
+                elif descriptor == self._watcher.starts.fileno():
+                    self._watcher.on_reports()
                 elif descriptor in self._watcher.emptying:
                     self._watcher.on_emptied(descriptor)
                 else:
@@ -436,19 +439,11 @@ def _read_file(path: str) -> bytes:
         return file.read()
 
 
-def _close_inherited() -> None:
-    """Close descriptors inherited from the agent's parent, which would otherwise leak into tasks."""
-    for name in os.listdir("/proc/self/fd"):
-        if int(name) > 2:
-            with contextlib.suppress(OSError):  # the descriptor used for the listing is already closed
-                os.close(int(name))
-
-
 def main() -> None:
     """Run as `launcher DIRECTORY IDLE_SECONDS`, with the standard streams already redirected."""
     directory, idle_s = sys.argv[1], float(sys.argv[2])
     os.umask(UMASK)
-    _close_inherited()
+    close_descriptors()  # those of the agent's parent would leak into tasks
     gc.freeze()
     try:
         Launcher(directory, idle_s).run()

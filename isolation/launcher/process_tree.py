@@ -23,7 +23,7 @@ _ENVIRON_BYTES = 2 << 20
 class Stat:
     """A line of /proc/<pid>/stat. `start_ticks` counts from the boot, in clock ticks."""
 
-    __slots__ = ("group", "parent", "session", "start_ticks", "state")
+    __slots__ = ("group", "has_executed", "parent", "session", "start_ticks", "state")
 
     def __init__(self, line: bytes) -> None:
         fields = line[line.rindex(b")") + 2 :].split()
@@ -31,6 +31,7 @@ class Stat:
         self.parent = int(fields[1])
         self.group = int(fields[2])
         self.session = int(fields[3])
+        self.has_executed = not int(fields[6]) & 0x40  # PF_FORKNOEXEC
         self.start_ticks = int(fields[19])
 
     @property

@@ -117,10 +117,10 @@ def resolve(name: str, path: str) -> str:
     raise SpawnError("spawn", f"no such program: {name!r} is in no directory of PATH={path}")
 
 
-def spawn(program: Program) -> int:
-    """Start `program` in a session of its own and return its pid. Changes our working directory.
+def spawn(program: Program) -> tuple[int, int]:
+    """Start `program` in a session of its own. Changes our working directory. Raises SpawnError.
 
-    Raises SpawnError.
+    Returns its pid, and a descriptor for `read_report` if it was forked; otherwise -1, and it runs already.
     """
     try:
         os.chdir(program.cwd)
@@ -139,7 +139,7 @@ def spawn(program: Program) -> int:
         os.chdir("/")  # otherwise the sandbox's file system could not be unmounted
 
 
-def _start(program: Program, path: str) -> int:
+def _start(program: Program, path: str) -> tuple[int, int]:
     """Start `program` in the current directory, as the current user."""
     begin = _vfork if program.cgroup else _posix_spawn
     file = resolve(program.argv[0], path)
@@ -152,7 +152,7 @@ def _start(program: Program, path: str) -> int:
             pid = begin("/bin/sh", ["/bin/sh", file, *program.argv[1:]], program)  # as execvp does
     except (OSError, ValueError) as error:
         raise _explained(error, file, program) from None
-    return _fork(program, path) if pid is None else pid
+    return _fork(program, path) if pid is None else (pid, -1)
 
 
 def _change_directory(path: str) -> None:
@@ -272,7 +272,7 @@ def _user(user: str) -> tuple[int, int, str]:
     return entry.pw_uid, entry.pw_gid, entry.pw_name
 
 
-def _fork(program: Program, path: str) -> int:
+def _fork(program: Program, path: str) -> tuple[int, int]:
     """Fork to start `program` with another user, limits, a cgroup or confinement. The child reports errors through a
     close-on-exec pipe."""
     if program.confine:
@@ -285,13 +285,23 @@ def _fork(program: Program, path: str) -> int:
     if pid == 0:
         _become(program, path, identity, writer)
     os.close(writer)
-    with os.fdopen(reader, "rb") as pipe:
-        told = pipe.read(4096)
-    if told:
-        os.waitpid(pid, 0)
-        reason, _, text = told.decode(errors="replace").partition("\0")
-        raise SpawnError(reason, text)
-    return pid
+    return pid, reader
+
+
+def read_report(report: int) -> SpawnError | None:
+    """Wait until a forked child has executed its program or has failed, and close `report`. Returns the failure, after
+    which the child exits. The wait has no bound: the task's limits apply already, and its user can stop the child."""
+    with os.fdopen(report, "rb", buffering=0) as pipe:
+        reason, _, text = pipe.read(4096).decode(errors="replace").partition("\0")
+    return SpawnError(reason, text) if reason else None
+
+
+def close_descriptors(*kept: int) -> None:
+    """Close all descriptors but the standard streams and `kept`."""
+    for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208
+        if descriptor > 2 and descriptor not in kept:
+            with contextlib.suppress(OSError):  # the listing's own descriptor is closed already
+                os.close(descriptor)
 
 
 def _confinement() -> Callable[[dict[str, Any]], None]:
@@ -340,10 +350,11 @@ def _limit(program: Program) -> None:
 def _become(program: Program, path: str, identity: tuple[int, int, str] | None, writer: int) -> NoReturn:
     """The forked child: everything up to the exec. Never returns."""
     try:
-        if program.cgroup:
-            enter_cgroup(program.cgroup)
         os.setsid()
         signal.set_wakeup_fd(-1)
+        close_descriptors(writer, program.stdin)  # a slow child must not hold the lock, or another task's input
+        if program.cgroup:
+            enter_cgroup(program.cgroup)
         for number in _RESET:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())

@@ -31,6 +31,7 @@ from mesos_actor.isolation.launcher.container import Container, replay, signal_o
 from mesos_actor.isolation.launcher.exit_log import COMPACT_ABOVE_BYTES, ExitLog
 from mesos_actor.isolation.launcher.input_pipe import ENDED_WITH_LAUNCHER, NO_INPUT, InputPipe
 from mesos_actor.isolation.launcher.spawn import Program, SpawnError, spawn
+from mesos_actor.isolation.launcher.starts import PATIENCE_S, Starts
 from mesos_actor.isolation.launcher.wire import MAX_CONTAINERS
 
 SYNC_AFTER_S = 0.05
@@ -60,6 +61,7 @@ class Watcher:
         self._changed: dict[str, Container] = {}
         self._deadlines: list[tuple[float, str]] = []
         self._children = tree.OwnChildren()
+        self.starts = Starts()
         self.adoption = Adoption(self._end, say)
         #: cgroup.events descriptor -> container waiting for its cgroup to empty. Poll for POLLPRI.
         self.emptying: dict[int, Container] = {}
@@ -112,10 +114,9 @@ class Watcher:
         try:
             if len(self.containers) >= MAX_CONTAINERS:
                 raise SpawnError("spawn", f"the launcher holds {MAX_CONTAINERS} containers, its bound")
-            pid, pipe = self._spawn(program)
+            pid, report, pipe = self._spawn(program)
         except SpawnError as error:
-            self._log.add(["forget", container_id])
-            self.events.append({"k": "failed", "id": container_id, "reason": error.reason, "text": error.text})
+            self._fail(container_id, error)
             return
         container = Container(container_id, program.cwd, program.cgroup_directory)
         if container.cgroup:
@@ -130,20 +131,33 @@ class Watcher:
         if program.confine.get("stop_signal"):
             container.relays = True
             self._log.add(["relays", container_id])
-        self.events.append({"k": "started", "id": container_id, "pid": pid})
+        if report < 0:
+            self.answer_again(container)
+        else:
+            self.starts.add(container, report)
+            self.on_reports(PATIENCE_S)
+
+    def on_reports(self, timeout_s: float = 0) -> None:
+        """Report the forked children that have executed their programs. A failed one is reported at its exit."""
+        for container in self.starts.take(timeout_s):
+            self.answer_again(container)
+
+    def _fail(self, container_id: str, error: SpawnError) -> None:
+        self._log.add(["forget", container_id])
+        self.events.append({"k": "failed", "id": container_id, "reason": error.reason, "text": error.text})
 
     @staticmethod
-    def _spawn(program: Program) -> tuple[int, InputPipe | None]:
-        """Start the process. Returns its pid and its input pipe, if any. Raises SpawnError."""
+    def _spawn(program: Program) -> tuple[int, int, InputPipe | None]:
+        """Start the process. Returns what `spawn` does, and its input pipe, if any. Raises SpawnError."""
         if not program.input:
-            return spawn(program), None
+            return *spawn(program), None
         try:
             pipe = InputPipe()
         except OSError as error:
             raise SpawnError("spawn", f"cannot make a pipe for the standard input: {error.strerror}") from None
         program.stdin = pipe.reader
         try:
-            return spawn(program), pipe
+            return *spawn(program), pipe
         except SpawnError:
             pipe.close()
             raise
@@ -151,8 +165,8 @@ class Watcher:
             pipe.started()
 
     def answer_again(self, container: Container) -> None:
-        """Reply to a repeated launch request with the container's current state."""
-        if container.pid > 0:
+        """Reply to a launch request with the container's current state."""
+        if container.command_pid:
             self.events.append({"k": "started", "id": container.id, "pid": container.pid})
         if container.ended:
             self.events.append(container.exit_event())
@@ -248,6 +262,10 @@ class Watcher:
             self._settle()
 
     def _end(self, container: Container) -> None:
+        if container.report >= 0:
+            self.on_reports()
+        if container.report >= 0:  # a dying descendant still has the pipe
+            os.close(self.starts.drop(container))
         if container.emptying >= 0:
             self.emptying.pop(container.emptying, None)
             os.close(container.emptying)
@@ -262,6 +280,10 @@ class Watcher:
         container.ended = True
         container.deadline = None
         self.running -= 1
+        if container.failure is not None:
+            del self.containers[container.id]
+            self._fail(container.id, container.failure)
+            return
         self._log.add(["exited", container.id, container.code, container.killed, container.text])
         self._unsynced[container.id] = time.monotonic() + SYNC_AFTER_S
         self.events.append(container.exit_event())
@@ -381,6 +403,10 @@ class Watcher:
         if container.adopted:
             self.adoption.signal(container, number)
             return
+        if container.report >= 0:
+            self.on_reports()
+        if not (container.command_pid or container.main_gone):
+            os.kill(container.pid, signal.SIGKILL)  # it may have neither its session nor its cgroup yet
         if container.cgroup:
             self._signal_cgroup(container, number)
             return
@@ -390,6 +416,8 @@ class Watcher:
         family = [(p, stat) for p in tree.descendants_of(container.pid) if (stat := tree.stat_of(p)) is not None]
         try:
             os.killpg(container.pid, number)  # not reaped yet, so the pid cannot have been reused
+        except ProcessLookupError:
+            pass  # it was killed before it made its session
         except PermissionError:
             self._say(f"{container.id}: process {container.pid} took another user's identity and cannot be killed")
         for pid, stat in family:

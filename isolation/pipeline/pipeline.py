@@ -28,6 +28,7 @@ from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name, sand
 from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation, Sandbox, queue_of
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.usage import measure
+from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
@@ -215,8 +216,9 @@ class ProcessContainerizer:
             self._fail(message.container_id, reason, str(error))
 
     def _prepare_slowly(self, message: LaunchContainer, sandbox: Sandbox) -> None:
-        if self._preparing >= MAX_PREPARING:
-            raise NotPrepared("fetch", f"{MAX_PREPARING} containers wait for their files already")
+        owners = (one.launch.team for one in self._containers.values() if one.preparing and one.launch)
+        if is_full_for(message.team, self._preparing, MAX_PREPARING, owners):
+            raise NotPrepared("fetch", f"{self._preparing} containers wait for their files already")
         container = self._containers[message.container_id]
         container.preparing = True
         self._preparing += 1

@@ -40,8 +40,9 @@ _FULL = (28, 122)  # ENOSPC, EDQUOT
 
 
 def queue_of(launch: LaunchContainer) -> str:
-    """The thread queue for a slow launch. Each tenant downloads in its own, so a slow server delays no other."""
-    return launch.tenant if any(uri.is_download for uri in launch.command.uris) else ""
+    """The thread queue for a slow launch. A tenant with downloads, and each team, has its own: a slow server or a
+    large archive delays no other."""
+    return launch.tenant if launch.private or any(uri.is_download for uri in launch.command.uris) else ""
 
 
 class NotPrepared(Exception):

@@ -52,5 +52,5 @@ class PrivacyCleanup:
         try:
             self._secrets.remove(container_id)
             self._contexts.remove(container_id)
-        except (OSError, InvalidInput, RecursionError) as error:
+        except (OSError, InvalidInput) as error:
             self._outlet.log("not_cleaned_up", level="warning", container=container_id, text=f"secrets: {error}")

@@ -24,10 +24,10 @@ _ACCESS_REFER, _SCOPE_SIGNAL = 1 << 13, 1 << 1
 _ABI_REFER, _ABI_SCOPES = 2, 6
 
 
-def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str]) -> None:
+def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str = "") -> None:
     """Cover each `(path, device, inode)` of `hidden` with an empty file system, in which only the directories `kept`
-    remain. Closes all descriptors of directories. The caller must be in its own mount namespace, and must change its
-    working directory afterwards."""
+    remain, and the directory `own_memory` with a writable one. Closes all descriptors of directories. The caller must
+    be in its own mount namespace, and must leave a hidden working directory afterwards."""
     path = ""
     try:
         targets = [_opened(path := one[0], one[1], one[2]) for one in hidden]
@@ -35,6 +35,10 @@ def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str]) -> None:
         covers = [linux_calls.new_mount("tmpfs", {"mode": "755"}, linux_calls.MOUNT_ATTR_NODEV) for _ in targets]
         for cover, target in zip(covers, targets, strict=True):
             linux_calls.attach_mount(cover, target)
+        if own_memory:
+            flags = linux_calls.MOUNT_ATTR_NODEV | linux_calls.MOUNT_ATTR_NOSUID
+            memory = linux_calls.new_mount("tmpfs", {"mode": "1777"}, flags)
+            linux_calls.attach_mount(memory, os.open(path := own_memory, _DIRECTORY))
         for path, clone in zip(kept, clones, strict=True):
             os.makedirs(path, exist_ok=True)
             linux_calls.attach_mount(clone, os.open(path, _DIRECTORY))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.pipeline import volume_paths
 from mesos_actor.isolation.pipeline.command import directory_of
-from mesos_actor.isolation.pipeline.fetch import Hidden
+from mesos_actor.isolation.pipeline.fetch import MEMORY_DIRECTORY, Hidden
 from mesos_actor.isolation.pipeline.isolator import Contribution
 from mesos_actor.isolation.pipeline.paths import directory_name, sandboxes_of
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
@@ -40,24 +41,46 @@ def with_privacy(
         if launch.command.image:
             volume = {"source": own, "within": "", "target": SECRETS_INSIDE, "read_only": True}
             confine["volumes"] = [*confine.get("volumes", ()), volume]
-    if launch.private and not launch.command.image and user_id in (0, os.geteuid()):
+    fields = dict(added.fields)
+    if launch.private and not launch.command.image:
         if launch.command.group_volumes:  # they are in the first task's sandbox
             kept.append(str(Path(sandbox).with_name(directory_name("group_container", launch.group_container))))
         kept += (str(volume_paths.directory_of(work_dir, volume.directory)) for volume in launch.volumes)
-        everything = (*hidden, Hidden.of(sandboxes_of(work_dir)), Hidden.of(files.directory()))
-        confine = _namespace(confine) | {"hidden": [list(one) for one in everything], "kept": list(dict.fromkeys(kept))}
-        confine["cwd"] = directory_of(launch.command, sandbox) or sandbox
-    return replace(added, env=env, fields={**added.fields, **({"confine": confine} if confine else {})})
+        directory = directory_of(launch.command, sandbox) or sandbox
+        if user_id in (0, os.geteuid()):
+            everything = (*hidden, Hidden.of(sandboxes_of(work_dir)), Hidden.of(files.directory()))
+            confine = _namespace(confine) | {"hidden": [list(one) for one in everything], "cwd": directory}
+            confine = _with_own_memory(confine | {"kept": list(dict.fromkeys(kept))})
+        elif _may_mount():
+            if "cwd" not in confine:
+                fields["chdir"] = directory  # as the task's user: root may not enter a home directory on NFS
+            in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
+            confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
+    return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))
+
+
+def _with_own_memory(confine: dict[str, Any]) -> dict[str, Any]:
+    """Return `confine` with shared memory that no other task sees, and that is freed when the task ends."""
+    kinds = list(dict.fromkeys((*confine["namespaces"], "ipc")))
+    return confine | {"namespaces": kinds} | ({} if confine.get("dev") else {"own_memory": MEMORY_DIRECTORY})
+
+
+@functools.cache
+def _may_mount() -> bool:
+    """Whether this process has CAP_SYS_ADMIN, which root lacks in an unprivileged container."""
+    status = Path("/proc/self/status").read_text(encoding="ascii", errors="replace")
+    return bool(int(status.partition("CapEff:")[2].split()[0], 16) & capabilities.mask_of("agent", ["SYS_ADMIN"]))
 
 
 def _namespace(confine: dict[str, Any]) -> dict[str, Any]:
     """Return `confine` with a mount namespace that the command cannot change or leave."""
     user_id, group_id = os.geteuid(), os.getegid()
-    if not confine and user_id:
+    is_plain = "namespaces" not in confine
+    if is_plain and user_id:
         maps = {"uid_map": [[user_id, user_id, 1]], "gid_map": [[group_id, group_id, 1]]}
-        confine = {"namespaces": ["user", "mount"], **maps}
-    elif not confine:
-        confine = {"namespaces": ["mount"], "bounding": ROOT_CAPABILITIES, "effective": ROOT_CAPABILITIES}
+        confine = confine | {"namespaces": ["user", "mount"], **maps}
+    elif is_plain:
+        confine = confine | {"namespaces": ["mount"], "bounding": ROOT_CAPABILITIES, "effective": ROOT_CAPABILITIES}
         confine["read_only_paths"] = ["/proc/sys", "/proc/sysrq-trigger", "/sys"]
     if not user_id:  # root needs no capability to read a disk that it owns
         confine["masked"] = [*confine.get("masked", ()), *_block_devices()]

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import tempfile
 import threading
 from collections.abc import Iterable
@@ -16,6 +15,7 @@ from pathlib import Path
 
 from mesos_actor.isolation.pipeline.fetch import MEMORY_DIRECTORY
 from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.isolation.removal import remove_all
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.secrets import SecretValue
 
@@ -63,10 +63,7 @@ class SecretFiles:
     def remove(self, container_id: ContainerId) -> None:
         """Remove a container's secrets, if it has any."""
         if (directory := self._existing()) is not None:
-            with contextlib.suppress(FileNotFoundError):
-                own = directory / directory_name("container_id", container_id)
-                own.chmod(0o700)  # the task may have changed it
-                shutil.rmtree(own)
+            remove_all(directory / directory_name("container_id", container_id))
 
     def containers(self) -> list[ContainerId]:
         """The containers that have secrets here."""

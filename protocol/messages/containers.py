@@ -12,7 +12,7 @@ from mesos_actor.protocol.messages.bounds import Data, Id, Text
 from mesos_actor.protocol.messages.operations import BoundVolume
 from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import NO_LIMITS, Command, OutputLimit, Statistics, TaskLimits
-from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 from mesos_actor.protocol.resources.bundle import Resources
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
@@ -36,12 +36,17 @@ class LaunchContainer(Message, frozen=True):
     """The container of the first task of this task's group. Containers with the same value share their group volumes
     and, on network `bridge`, their network namespace."""
     principal: str = ""
-    """The framework's principal; set if the container has URIs, checks or a ContainerSpec."""
+    """The framework's principal; set if the container is private, or has URIs, checks or a ContainerSpec."""
     volumes: tuple[BoundVolume, ...] = ()
     """Its persistent volumes, which are not in `resources`."""
     private: bool = False
     """Hide the keys and the other sandboxes from the container. Set while the access table is enforced."""
     secrets: tuple[SecretValue, ...] = ()
+
+    @property
+    def team(self) -> str:
+        """The principal among which a containerizer shares its bounds; without the access table, all are LOCAL."""
+        return self.principal if self.private else LOCAL
 
     @property
     def tenant(self) -> str:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.messages.base import Value
 
 EVENT_KINDS = {
@@ -22,7 +25,7 @@ TOPIC_OF = {kind: topic for topic, kinds in EVENT_KINDS.items() for kind in kind
 ROLE_EVENT_KINDS = ("weight-set", "quota-set")
 """Events whose cause describes any role. Only principals that see all roles get them."""
 MAX_EVENTS = 1_000
-"""Events kept per topic; the oldest is evicted."""
+"""Events kept per topic; the owner with most loses its oldest."""
 
 
 class ClusterEvent(Value, frozen=True):
@@ -37,3 +40,11 @@ class ClusterEvent(Value, frozen=True):
     hostname: str = ""
     framework_id: str = ""
     task_id: str = ""
+    owner: str = ""
+    """The framework's principal; set only while the access table is enforced."""
+
+
+def newest_events(events: Sequence[ClusterEvent], count: int = MAX_EVENTS) -> tuple[ClusterEvent, ...]:
+    """Return at most `count` of the events, in their order. The owners with most lose their oldest."""
+    gone = evicted([event.owner for event in events], len(events) - count)
+    return tuple(event for at, event in enumerate(events) if at not in gone)

@@ -6,6 +6,9 @@ from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Text
 
+MAX_LISTINGS = 100
+"""Limit on the listings that an agent works on at once."""
+
 
 class DirectoryEntry(Value, frozen=True):
     """One entry of a directory, as lstat(2) describes it."""

@@ -8,10 +8,13 @@ from typing import Final
 
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, RLimit, Task, TaskLimits
+from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources
 
 MIN_MEM_BYTES: Final = 32 << 20
 """The least that any container gets (isolation/cgroups/limits.py). A quota would not count all of a smaller request."""
+MEM_PER_PORT_BYTES: Final = 8 << 20
+"""Quotas and shares do not count ports, so they are tied to memory: one small task must not take all of a host's."""
 MAX_PIDS: Final = ContainerSettings().container_pids_limit
 MAX_IO_WEIGHT: Final = 100
 """The weight of a task that sets none."""
@@ -55,8 +58,13 @@ def _container_error(resources: Resources, limits: TaskLimits, rlimits: Sequence
 
 
 def _limits_error(resources: Resources, limits: TaskLimits, max_pids: int) -> str | None:
+    ports = sum(ranges.size(entry.ranges) for entry in resources if entry.name == "ports")
+    if ports * MEM_PER_PORT_BYTES > resources.mem_bytes():
+        return f"request of 'ports' is {ports} ports; request {MEM_PER_PORT_BYTES >> 20} MiB of 'mem' for each"
     if limits == NO_LIMITS:
         return None
+    if problem := _excess("limit 'hugetlb'", max((one.limit_bytes for one in limits.hugetlb), default=0), 0, " bytes"):
+        return problem
     if problem := _excess("limit 'mem'", limits.mem_bytes, resources.mem_bytes(), " bytes"):
         return f"{problem}, or request more 'mem'"
     return (

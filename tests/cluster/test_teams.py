@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.gateway.credentials import create_secret
+from mesos_actor.transport.security import user_key
 from tests.apps.gateway.test_tls import make_certificate
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 
@@ -50,7 +51,7 @@ def shell(cluster: Cluster, line: str) -> subprocess.CompletedProcess[str]:
 @pytest.fixture
 def teams(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path, tmp_path / "home" / ".config" / "mesos-actor" / "keys")
-    cluster.make_keys()
+    user_key(cluster.key_dir)  # as `start` does for a newcomer
     options = ["--port", "0", "--work-dir", str(tmp_path / "work"), "--resources", RESOURCES, "--http", "on"]
     if HAS_TLS:
         make_certificate(cluster.key_dir)

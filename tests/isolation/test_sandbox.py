@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -199,6 +200,18 @@ def test_links_are_removed_not_followed(files: Files, tmp_path: Path) -> None:
 
     assert files.collect(50_000) == {A}
     assert (tmp_path / "precious" / "x").exists()
+
+
+def test_no_sandbox_escapes_or_stops_the_collection(files: Files) -> None:
+    os.utime(files.make(A), (0, time.time() + 10**9))
+    here = os.open(files.make(B), os.O_RDONLY)
+    for _ in range(sys.getrecursionlimit() + 10):
+        os.mkdir("directory", dir_fd=here)
+        above, here = here, os.open("directory", os.O_RDONLY, dir_fd=here)
+        os.close(above)
+    os.close(here)
+
+    assert files.collect(0) == {A, B}
 
 
 def test_closed_directories_are_removed(tmp_path: Path) -> None:

@@ -31,6 +31,7 @@ CALLERS = {
         "open_inside",
     },  # volumes, mount points, working directories, what is masked
     "output/files.py": {"open_inside"},  # what a task wrote, and what was moved out of that
+    "removal.py": {"open_inside"},  # trees that tasks have made
     "sandbox_listing.py": {"open_inside"},  # directories that clients list
     "sandbox.py": {"open_inside"},  # what clients read of sandboxes
 }
@@ -63,7 +64,7 @@ OWN_NAMES_ONLY = {
 
 JOINS = {
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",
-    "privacy/secret_files.remove": "a `directory_name` in the agent's own directory; rmtree follows no link",
+    "privacy/secret_files.remove": "a `directory_name` in the agent's own directory; `remove_all` follows no link",
     "exec_sessions/target.open_network": "a number in /proc",
     "pipeline/group_volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",
     "exec_sessions/engine_supervisor._is_in_container": "a number in /proc",
@@ -81,6 +82,7 @@ JOINS = {
     "docker/spec.create_parameters": "a port and its protocol, no path",
     "docker/container_thread._image": "an image's reference, no path",
     "docker/container_thread._copy_from_start": "stdout or stderr, without following a link",
+    "removal._opened_up": "a number in /proc",
     "pipeline/fetch._real_path": "a number in /proc",
     "pipeline/fetch.read_if_regular": "a number in /proc",
     "pipeline/downloads._reopened": "a number in /proc",
@@ -166,3 +168,8 @@ def test_a_join_is_seen() -> None:
     """The guard itself: what it must not miss."""
     for text in ("open(f'{root}/{cwd}')", "(root / cwd.lstrip('/')).mkdir()", "os.path.join(root, name)"):
         assert any(map(_is_join, ast.walk(ast.parse(text)))), text
+
+
+def test_trees_are_removed_only_by_remove_all() -> None:
+    """`shutil.rmtree` fails on a tree that a task has made deep."""
+    assert [_name(path) for path in MODULES if "rmtree" in _calls(ast.parse(path.read_text()))] == []

@@ -11,8 +11,8 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, TaskEntry
 from mesos_actor.actors.master_parts.timers import Timers
-from mesos_actor.protocol.ids import AgentId, Term
-from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Term
+from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 MAX_CHARS = 300
@@ -58,14 +58,22 @@ class EventJournal:
         where = ("", "") if agent is None else (agent_id, agent.info.hostname)
         self._count += 1
         position, topic = (self._term, self._count), TOPIC_OF[kind]
-        event = ClusterEvent(position, ctx.now_us, kind, cause[:MAX_CHARS], *where, framework_id, task_id[:MAX_CHARS])
-        self.topics[topic].append(event)
+        owner = self._make_room(topic, FrameworkId(framework_id)) if self._cluster.access.enforced else ""
+        about = (*where, framework_id, task_id[:MAX_CHARS], owner)
+        self.topics[topic].append(ClusterEvent(position, ctx.now_us, kind, cause[:MAX_CHARS], *about))
         if kind in _ROUTINE:
             self._write_in(ctx, topic, max(self._delay_us, self._wait_us(ctx, topic)))
             return
         if topic == "cluster" and kind not in _FREQUENT:
             self._urgent[topic] = position
         self.write_soon(ctx, topic, (self._term, self._count - 1))
+
+    def _make_room(self, topic: str, framework_id: FrameworkId) -> str:
+        """Evict a tenth of a full topic, at the cost of the principal with most events. Returns the framework's."""
+        if len(self.topics[topic]) == MAX_EVENTS:
+            self.topics[topic] = deque(newest_events(self.topics[topic], MAX_EVENTS * 9 // 10), MAX_EVENTS)
+        known = self._cluster.frameworks.get(framework_id) or self._cluster.removed.get(framework_id)
+        return "" if known is None else known.info.principal
 
     def write_soon(self, ctx: Context, topic: str, after: tuple[int, int]) -> None:
         """Schedule the write of the events after a position: at once if an order or a lost agent is among them, and

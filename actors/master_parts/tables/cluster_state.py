@@ -22,6 +22,7 @@ from mesos_actor.actors.problems.suspects import Suspect
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.task_history import complete
 from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -244,7 +245,9 @@ class ClusterState:
         self.removed[entry.framework_id] = record
         entry.unregistered_us, entry.job = record.since_us, None
         if len(self.completed) == self.completed.maxlen and self.completed:
-            self.changes.note(("framework", self.completed[0].framework_id))
+            (at,) = evicted([one.info.principal for one in self.completed], 1) if self.access.enforced else (0,)
+            self.changes.note(("framework", self.completed[at].framework_id))
+            del self.completed[at]
         self.completed.append(entry)
         self.flush()
         self.allocator.remove_framework(entry.framework_id)

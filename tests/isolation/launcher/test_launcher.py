@@ -356,3 +356,21 @@ def test_a_launcher_of_the_release_before_finds_what_it_loads_late() -> None:
     )
 
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
+
+
+def test_a_child_that_does_not_reach_its_program_delays_no_other_launch(host: Host, tmp_path: Path) -> None:
+    host.start()
+    link = host.link()
+    link.greet()
+    for name, program in (("late", "/bin/true"), ("failing", "/not/there"), ("killed", "/bin/true")):
+        os.mkfifo(tmp_path / name)  # the child blocks when it opens its output
+        link.say(k="launch", id=name, argv=[program], env={}, cwd=str(tmp_path), out=name, limits={"core": [0, 0]})
+
+    link.launch("other", "/bin/true", cwd=tmp_path)
+    assert link.hear_kind("exited")["id"] == "other"
+    link.say(k="kill", id="killed", grace_ms=60_000)
+    assert link.hear_kind("exited")["id"] == "killed"
+    with (tmp_path / "failing").open("rb"):
+        assert link.hear_kind("failed")["id"] == "failing"
+    with (tmp_path / "late").open("rb"):
+        assert link.hear_kind("exited")["code"] == 0

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.isolation.launcher.spawn import Program, SpawnError, resolve, spawn
+from mesos_actor.isolation.launcher.spawn import Program, SpawnError, read_report, resolve
+from mesos_actor.isolation.launcher.spawn import spawn as begin
 
 
 @pytest.fixture(autouse=True)
@@ -26,6 +27,14 @@ def program(tmp_path: Path, *argv: str, **fields: Any) -> Program:
     return Program(
         {"argv": list(argv), "env": {"PATH": f"{tmp_path}/bin:/usr/bin:/bin"}, "cwd": str(tmp_path), **fields}
     )
+
+
+def spawn(started: Program) -> int:
+    pid, report = begin(started)
+    if report >= 0 and (failure := read_report(report)):
+        os.waitpid(pid, 0)
+        raise failure
+    return pid
 
 
 def output(started: Program) -> tuple[int, str]:

@@ -169,3 +169,15 @@ def test_no_image_is_loaded_from_a_hidden_directory(bench: Bench) -> None:
     for image in (f"oci:{layout}", f"oci-archive:{tarball}", f"oci:{top}/link", f"oci:/proc/self/root{layout}"):
         assert "may not read it" in failure(image)
     assert not failure(f"oci:{shown}").startswith("image:")
+
+
+@pytest.mark.parametrize("container", [None, ContainerSpec()])
+@pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
+def test_shared_memory_is_the_tasks_own(bench: Bench, user: str, container: ContainerSpec | None) -> None:
+    with tempfile.NamedTemporaryFile(dir="/dev/shm") as other:
+        left = f"{other.name}-left"
+        script = f"test ! -e {other.name} && touch {left} && cat $MESOS_ACTOR_SECRETS/db; readlink /proc/self/ns/ipc"
+        secret, namespace = bench.output(bench.launch(script, container, user)).split()
+
+    assert secret == "swordfish" and not Path(left).exists()
+    assert namespace != str(Path("/proc/self/ns/ipc").readlink())

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -16,16 +18,18 @@ from mesos_actor.actors.agent_parts import client_requests
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.specs import batch_spec
+from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, SetRoleWeight
-from mesos_actor.protocol.messages.containers import ReadFile
+from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile
+from mesos_actor.protocol.messages.events import MAX_EVENTS
 from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-from mesos_actor.protocol.messages.scheduler import Refused, Subscribe
+from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Teardown
 from mesos_actor.protocol.messages.secrets import PutSecret, RemoveSecret, SecretValue
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
@@ -361,3 +365,36 @@ def test_a_team_cannot_fill_the_agents_queue_of_questions(monkeypatch: pytest.Mo
 
     assert refused == ["full"] * 6
     assert not isinstance(ask(sim, "alice", Query(ID, "usage"), agent), Refused)
+
+
+def test_a_team_pushes_out_only_its_own_events_and_ended_frameworks() -> None:
+    sim = teams()
+    task = task_of(sim, "ads")
+    assert ask(sim, "alice", Teardown(task.framework_id, ID)).ok
+    sim.leader.cluster.completed = deque(sim.leader.cluster.completed, 3)
+    for _ in range(4):
+        job = submit(sim, "service", {"name": "s", "role": "lab", "command": ["true"], "instances": 0}, "intruder")
+        assert ask(sim, "intruder", Teardown(job, ID)).ok
+    ctx = Mock(now_us=0)
+    for _ in range(MAX_EVENTS + 1):
+        sim.leader.led.tables.journal.add(ctx, "framework-disconnected", "", framework_id=job)
+
+    assert [row["task_id"] for row in rows(sim, "alice", "tasks")] == [task.task_id]
+    assert "framework-removed" in [row["kind"] for row in rows(sim, "alice", "events")]
+
+
+def test_a_team_gets_half_of_an_agents_tasks_and_a_disk_limit() -> None:
+    sim = cluster(agents=1, agent={"max_tasks": 6, "isolation": "cgroups"})
+    sim.clients.ask(lambda name: ChangeAccess(name, RULES))
+    sim.run(1)
+    spec = {"name": "s", "command": ["sleep", "900"], "cpus": "0.01", "mem": 128}
+    with patch.object(Context, "send", autospec=True, side_effect=Context.send) as send:
+        for owner, role, count in (("intruder", "lab", 6), ("wendy", "web", 1)):
+            submit(sim, "service", spec | {"name": role, "role": role, "instances": count}, owner)
+            sim.run(3)
+
+    launches = [call.args[2] for call in send.call_args_list if isinstance(call.args[2], LaunchContainer)]
+    total = sim.agents[0].actor.settings.resources
+    assert Counter(one.principal for one in launches) == {"intruder": 3, "wendy": 1}
+    assert {one.resources.disk_bytes() >> 20 for one in launches} == {total.disk_bytes() * 128 // total.mem_bytes()}
+    assert len({queue_of(one) for one in launches}) == 2

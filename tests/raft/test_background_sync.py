@@ -6,6 +6,7 @@ import asyncio
 import random
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,8 @@ from mesos_actor.raft.background_sync import Action, BackgroundSyncPort
 from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime
-from tests.raft.faults import run_seed
+from mesos_actor.testing import Chances, InvariantViolation
+from tests.raft.faults import Trial, run_seed, setting
 
 
 @pytest.fixture(autouse=True)
@@ -31,9 +33,9 @@ def every_sync_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(background_sync, "SLOW_SYNC_US", 0)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_histories_stay_linearizable_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    rng, ports = random.Random(seed), list[BackgroundSyncPort]()
+def simulate_background(patch: pytest.MonkeyPatch, sync_us: Callable[[bool], int]) -> list[BackgroundSyncPort]:
+    """Make simulated masters sync in the background, for `sync_us(leads)`. Returns the list that gets their ports."""
+    ports = list[BackgroundSyncPort]()
 
     class Simulated(BackgroundSyncPort):
         def __init__(self, *arguments: Any, **options: Any) -> None:
@@ -46,14 +48,51 @@ def test_histories_stay_linearizable_under_faults(seed: int, monkeypatch: pytest
             def done() -> None:
                 on_done()
 
-            self._outlet.call_later(rng.choice((100, 3_000, 20_000, 300_000)), done)
+            self._outlet.call_later(sync_us(self.replica.engine.leads), done)
             return work
 
-    monkeypatch.setattr("mesos_actor.simulation.cluster.masters.RegistryPort", Simulated)
+    patch.setattr("mesos_actor.simulation.cluster.masters.RegistryPort", Simulated)
+    return ports
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_histories_stay_linearizable_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    rng = random.Random(seed)
+    ports = simulate_background(monkeypatch, lambda _: rng.choice((100, 3_000, 20_000, 300_000)))
 
     run_seed(seed)
 
     assert sum(port.background_syncs for port in ports) > 20
+
+
+def power_fails_after_an_acknowledged_write() -> None:
+    """All masters lose power just after a write was acknowledged, and the followers return first."""
+    trial = Trial(0, replace(setting(0), chances=Chances(), compact_entries=1 << 30))
+    sim = trial.sim
+    sim.until(lambda: sum(one.role is not None and one.outcome == "ok" for one in trial.history.asked) > 3, 60)
+    leader = sim.leading_host()
+    for master in sim.masters:
+        master.host.crash(machine=True)
+    for master in sorted(sim.masters, key=lambda one: one is leader):
+        master.start()
+        sim.run(4)
+    sim.check()
+
+
+def test_a_planted_bug_is_found_replies_that_leave_during_the_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    settle = BackgroundSyncPort._settle
+
+    def settle_and_reply(self: BackgroundSyncPort) -> None:
+        settle(self)
+        outbox, self.replica.outbox = self.replica.outbox, []
+        self._emit(outbox)
+
+    simulate_background(monkeypatch, lambda leads: 100 if leads else 50_000)
+    power_fails_after_an_acknowledged_write()  # nothing fires without the bug
+    monkeypatch.setattr(BackgroundSyncPort, "_settle", settle_and_reply)
+
+    with pytest.raises(InvariantViolation, match=r"^one-history: "):
+        power_fails_after_an_acknowledged_write()
 
 
 class Process(Actor):

@@ -233,8 +233,22 @@ class ExitLog:
     def sync(self) -> None:
         """Sync the written records to disk. Raises OSError."""
         os.fdatasync(self._descriptor)
-        self._synced_bytes = self.size_bytes
-        self._set_mark()
+        self.note_synced(self.position)
+
+    @property
+    def position(self) -> tuple[bytes, int]:
+        """The log's id and its written length."""
+        return self._log, self.size_bytes
+
+    def duplicate(self) -> int:
+        """Return a new descriptor of the file, which stays open through a `rewrite`. Raises OSError."""
+        return os.dup(self._descriptor)
+
+    def note_synced(self, position: tuple[bytes, int]) -> None:
+        """Record that the log is synced up to an earlier `position`, unless it was rewritten since."""
+        if position[0] == self._log:
+            self._synced_bytes = position[1]
+            self._set_mark()
 
     def _set_mark(self) -> None:
         """Update the high-water mark. If the write fails, the previous mark is still valid."""

@@ -1,4 +1,4 @@
-"""The launcher: one small, single-threaded process per agent that starts and supervises containers.
+"""The launcher: one small process per agent that starts and supervises containers.
 
 It is a separate process so that tasks survive an agent restart and no large process has to fork. It imports only the
 standard library and msgpack, and uses about 10 MB. Its directory contains:
@@ -10,9 +10,8 @@ standard library and msgpack, and uses about 10 MB. Its directory contains:
     exits.log       container starts and exits (exit_log.py)
 
 Each loop turn reads requests, launches a bounded batch, reaps children, writes the log once, and replies in one write.
-The log is synced shortly afterwards, and only for exits that are still unacknowledged, because the agent syncs its own
-checkpoint before reporting an exit. The launcher exits after a period with no containers and no agent. Unacknowledged
-exits stay in exits.log for the next launcher.
+The log is synced shortly afterwards, beside the loop (log_sync.py). The launcher exits after a period with no
+containers and no agent. Unacknowledged exits stay in exits.log for the next launcher.
 """
 
 # ruff: noqa: PTH108
@@ -204,6 +203,7 @@ class Launcher:
             self._watcher.on_time()
             self._watcher.reap()
             self._finish_turn()
+        self._watcher.sync.wait()
         if self._stopping:
             self._log.forget_damage()  # already reported, and no affected container remains
         os.unlink(SOCKET_NAME)
@@ -258,7 +258,7 @@ class Launcher:
             return
         if self._greeted:
             now_s = time.monotonic()
-            due, watcher.events = self._delay.split(watcher.events, watcher.containers, now_s, bool(self._queue))
+            due, watcher.events = self._delay.split(watcher.events, watcher.containers, now_s, len(self._queue))
             self._unsent += b"".join(map(pack, due))
         else:
             watcher.events = []

@@ -100,7 +100,7 @@ def kill_descendants(pid: int) -> None:
 
 
 class OwnChildren:
-    """The children of this single-threaded process, living and dead, that were not reaped yet."""
+    """The children of this process's main thread, living and dead, that were not reaped yet."""
 
     def __init__(self) -> None:
         path = f"/proc/self/task/{os.getpid()}/children"

@@ -15,6 +15,10 @@ START_DELAY_S = 0.005
 """How long after a container's start the report of that start waits for the exit."""
 BATCH_DELAY_S = 0.002
 """How long the other reports wait for such an exit."""
+QUEUE_DELAY_S = 0.025
+"""How long reports wait behind a long queue of launches."""
+EVENTS_A_CONTAINER = 2
+"""Its start and its exit."""
 
 Event = dict[str, Any]
 
@@ -25,13 +29,13 @@ class ReportDelay:
     def __init__(self) -> None:
         #: When to call `split` again; None if no event waits.
         self.until_s: float | None = None
-        self._batch_until_s: float | None = None
+        self._batch_since_s: float | None = None
 
     def split(
-        self, events: list[Event], containers: Mapping[str, Container], now_s: float, has_queue: bool
+        self, events: list[Event], containers: Mapping[str, Container], now_s: float, queued: int
     ) -> tuple[list[Event], list[Event]]:
         """Return the events to report now and those that wait. Each container's events stay in order. While launches
-        are queued (`has_queue`), exits do not wait: the agent can refill the queue meanwhile."""
+        are `queued`, exits wait until they are as many as those: the agent can refill the queue while the rest runs."""
         due, starts, self.until_s = [], [], None
         for event in events:
             container = containers.get(event["id"])
@@ -40,10 +44,14 @@ class ReportDelay:
             else:
                 starts.append(event)
                 self.until_s = self.until_s or container.started_s + START_DELAY_S
-        if due and self.until_s is not None and not has_queue:
-            self._batch_until_s = self._batch_until_s or now_s + BATCH_DELAY_S
-            if now_s < self._batch_until_s:
-                self.until_s = min(self.until_s, self._batch_until_s)
+        if queued:
+            delay_s = QUEUE_DELAY_S if len(due) < EVENTS_A_CONTAINER * queued else 0
+        else:
+            delay_s = 0 if self.until_s is None else BATCH_DELAY_S
+        if due and delay_s:
+            self._batch_since_s = self._batch_since_s or now_s
+            if now_s < (until_s := self._batch_since_s + delay_s):
+                self.until_s = min(self.until_s or until_s, until_s)
                 return [], events
-        self._batch_until_s = None
+        self._batch_since_s = None
         return due, starts

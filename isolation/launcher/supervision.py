@@ -30,12 +30,11 @@ from mesos_actor.isolation.launcher.adoption import Adoption
 from mesos_actor.isolation.launcher.container import Container, replay, signal_one
 from mesos_actor.isolation.launcher.exit_log import COMPACT_ABOVE_BYTES, ExitLog
 from mesos_actor.isolation.launcher.input_pipe import ENDED_WITH_LAUNCHER, NO_INPUT, InputPipe
+from mesos_actor.isolation.launcher.log_sync import LogSync
 from mesos_actor.isolation.launcher.spawn import Program, SpawnError, spawn
 from mesos_actor.isolation.launcher.starts import PATIENCE_S, Starts
 from mesos_actor.isolation.launcher.wire import MAX_CONTAINERS
 
-SYNC_AFTER_S = 0.05
-"""How long an exit may stay unsynced while waiting for the agent to acknowledge it."""
 LOG_RETRY_S = 1.0
 """Retry interval after a failed write to the exit log."""
 
@@ -68,8 +67,7 @@ class Watcher:
         #: Running containers, by the last two components of their cgroup path.
         self._cgroups: dict[tuple[str, str], Container] = {}
         self._log_retry_at: float | None = None
-        #: Exits that are neither synced nor acknowledged, oldest first: container id -> when to sync.
-        self._unsynced: dict[str, float] = {}
+        self.sync = LogSync(log, say)
         self.events: list[dict[str, Any]] = []
 
     def recover(self) -> None:
@@ -285,7 +283,7 @@ class Watcher:
             self._fail(container.id, container.failure)
             return
         self._log.add(["exited", container.id, container.code, container.killed, container.text])
-        self._unsynced[container.id] = time.monotonic() + SYNC_AFTER_S
+        self.sync.exited(container.id)
         self.events.append(container.exit_event())
 
     def _find_strays(self) -> None:
@@ -379,22 +377,11 @@ class Watcher:
                 looked = True
             self._signal_family(container, signal.SIGKILL)
         self.adoption.on_time()
-        if self._unsynced and next(iter(self._unsynced.values())) <= now:
-            self._sync()
-
-    def _sync(self) -> None:
-        """Sync the exits that no agent acknowledged within SYNC_AFTER_S. Acknowledged exits are safe in the agent's
-        checkpoint, which is synced before they are reported."""
-        self._unsynced.clear()
-        try:
-            self._log.sync()
-        except OSError as error:
-            self._say(f"cannot sync the exit log: {error}")
+        self.sync.on_time(now)
 
     def next_time(self) -> float | None:
         """When `on_time` or `flush` is due, on the monotonic clock."""
-        sync_at = next(iter(self._unsynced.values()), None)
-        times = [t for t in (self.adoption.look_again_at, self._log_retry_at, sync_at) if t is not None]
+        times = [t for t in (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time()) if t is not None]
         if self._deadlines:
             times.append(self._deadlines[0][0])
         return min(times, default=None)
@@ -460,7 +447,7 @@ class Watcher:
         container = self.containers.get(container_id)
         if container is not None and container.ended:
             del self.containers[container_id]
-            self._unsynced.pop(container_id, None)
+            self.sync.acknowledged(container_id)
             self._log.add(["forget", container_id])
 
     def _write(self) -> bool:

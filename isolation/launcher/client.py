@@ -58,6 +58,9 @@ MAX_LAUNCH_BYTES = 4 << 20
 """Maximum size of a launch request. The kernel accepts 2 MiB of arguments and environment (ARG_MAX). A request above
 the launcher's MAX_FRAME_BYTES would break the connection, and every later one when it is resent."""
 
+FORGET_DELAY_S = 0.01
+"""How long a `forget` waits for another request. Alone, it would wake the launcher while an update is on its way."""
+
 MAX_UNSENT_BYTES = 16 << 20
 """Standard input data is not queued while the send buffer is this large."""
 
@@ -105,7 +108,8 @@ class LauncherClient:
         self._socket: socket.socket | None = None
         self._unpacker = unpacker()
         self._unsent = bytearray()
-        self._flush_soon = False
+        self._flush_soon: asyncio.Handle | None = None
+        self._flush_later: asyncio.Handle | None = None
         self._closed = False
         #: Whether the launcher has listed its containers on this connection.
         self._listed = False
@@ -245,21 +249,32 @@ class LauncherClient:
             message = {"k": "input", "id": container_id, "operation": operation, "offset": offset_bytes}
             self._say(pack(message | {"data": data, "end": end}))
 
-    def forget(self, container_ids: list[str]) -> None:
-        """Ask the launcher to forget containers. If the request is lost, they appear again in the next listing."""
+    def forget(self, container_ids: list[str], may_wait: bool = False) -> None:
+        """Ask the launcher to forget containers. A request that `may_wait` leaves with the next one, or after
+        FORGET_DELAY_S. If it is lost, they appear again in the next listing."""
         for first in range(0, len(container_ids), LISTING_CHUNK):
-            self._say(pack({"k": "forget", "ids": container_ids[first : first + LISTING_CHUNK]}))
+            self._say(pack({"k": "forget", "ids": container_ids[first : first + LISTING_CHUNK]}), may_wait)
 
-    def _say(self, packed: bytes) -> None:
-        if self._listed:
-            self._unsent += packed
-            if not self._flush_soon:
-                self._flush_soon = True
-                self._loop.call_soon(self.flush)
+    def _say(self, packed: bytes, may_wait: bool = False) -> None:
+        if not self._listed:
+            return
+        self._unsent += packed
+        if may_wait:
+            self._flush_later = self._flush_later or self._loop.call_later(FORGET_DELAY_S, self.flush)
+        else:
+            self._flush_soon = self._flush_soon or self._loop.call_soon(self.flush)
+
+    def flush_urgent(self) -> None:
+        """Like `flush`, unless all the buffered messages may wait."""
+        if self._flush_soon is not None:
+            self.flush()
 
     def flush(self) -> None:
         """Send the buffered messages in one write."""
-        self._flush_soon = False
+        for handle in (self._flush_soon, self._flush_later):
+            if handle is not None:
+                handle.cancel()
+        self._flush_soon = self._flush_later = None
         if self._closed or self._socket is None or not self._unsent:
             return
         try:

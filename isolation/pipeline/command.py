@@ -105,10 +105,15 @@ def environment_of(
     if environment.AGENT_ENDPOINT in launch.env:
         result[environment.DIRECTORY] = sandbox
     result[environment.CONTAINER_ID] = launch.container_id
-    for name, value in result.items():
-        if not name or "=" in name or "\0" in name or "\0" in value:
-            raise CommandError(f"env: {name!r} cannot be set: names are not empty and have no '=', nothing has a NUL")
+    if not _can_be_set(result):
+        name = next(name for name, value in result.items() if not _can_be_set({name: value}))
+        raise CommandError(f"env: {name!r} cannot be set: names are not empty and have no '=', nothing has a NUL")
     return result
+
+
+def _can_be_set(variables: Mapping[str, str]) -> bool:
+    names = "".join(variables)
+    return not ("" in variables or "=" in names or "\0" in names or "\0" in "".join(variables.values()))
 
 
 def host_identity(launch: LaunchContainer) -> Reader | None:

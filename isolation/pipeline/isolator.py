@@ -225,7 +225,7 @@ class Isolation:
             isolator.close()
 
     def slow(self, launch: LaunchContainer) -> bool:
-        return any(isolator.slow(launch) for isolator in self._isolators)
+        return bool(self._isolators) and any(isolator.slow(launch) for isolator in self._isolators)
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         """Prepare all isolators and merge their contributions. On failure, rolls back and raises IsolatorError. Failed
@@ -289,6 +289,8 @@ class Isolation:
 
     def ended(self, container_id: ContainerId) -> Ending:
         """Merge the isolators' findings: the first limitation, all notes, and the first statistics."""
+        if not self._isolators:
+            return Ending()
         endings = [isolator.ended(container_id) for isolator in self._isolators]
         return Ending(
             next((one.limitation for one in endings if one.limitation is not None), None),

@@ -66,7 +66,7 @@ NO_COMMAND = Command(())
 class _Container:
     """`exit` is set when it has ended, `pid` while it runs; neither: it is being prepared or launched."""
 
-    __slots__ = ("asked", "cancelled", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery")
+    __slots__ = ("asked", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery")
 
     def __init__(self, launch: LaunchContainer | None, recovery: int = 0) -> None:
         self.launch = launch
@@ -74,9 +74,8 @@ class _Container:
         self.recovery = recovery
         self.pid = 0
         self.exit: ContainerExited | None = None
-        #: Being prepared on a thread; not sent to the launcher yet.
-        self.preparing = False
-        self.cancelled = threading.Event()
+        #: While it is prepared on a thread, and not sent to the launcher yet: the event that cancels the preparation.
+        self.preparing: threading.Event | None = None
         #: The limit that it was killed for.
         self.limitation: Limitation | None = None
         #: A kill was requested explicitly, which takes precedence over an earlier limit violation.
@@ -135,15 +134,14 @@ class ProcessContainerizer:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         handler = self._ends.handler_of(sender, principal, message, self._HANDLERS)
-        if handler is None:
-            return
-        handler(self, message)
+        if handler is not None:
+            handler(self, message)
 
-    def on_flush(self) -> None:
+    def on_flush(self, at_once: bool = False) -> None:
         if self._forgotten:
-            self._client.forget(self._forgotten)
+            self._client.forget(self._forgotten, may_wait=not at_once)
             self._forgotten = []
-        self._client.flush()
+        self._client.flush_urgent()
 
     def close(self) -> None:
         """Disconnect from the launcher, which keeps running while it has running containers."""
@@ -151,7 +149,8 @@ class ProcessContainerizer:
         self._closed = True
         self._ends.close()
         for container in self._containers.values():
-            container.cancelled.set()
+            if container.preparing:
+                container.preparing.set()
         self._threads.close()
         self._cleaner.close()
         self._isolation.close()
@@ -220,12 +219,12 @@ class ProcessContainerizer:
         if is_full_for(message.team, self._preparing, MAX_PREPARING, owners):
             raise NotPrepared("fetch", f"{self._preparing} containers wait for their files already")
         container = self._containers[message.container_id]
-        container.preparing = True
+        container.preparing = cancelled = threading.Event()
         self._preparing += 1
 
         def work() -> Contribution | NotPrepared:
             try:
-                return self._preparation.slowly(message, sandbox, container.cancelled)
+                return self._preparation.slowly(message, sandbox, cancelled)
             except NotPrepared as error:
                 return error
 
@@ -235,7 +234,7 @@ class ProcessContainerizer:
         self, message: LaunchContainer, sandbox: Sandbox, container: _Container, done: Contribution | NotPrepared
     ) -> None:
         self._preparing -= 1
-        container.preparing = False
+        container.preparing = None
         container_id = message.container_id
         if self._containers.get(container_id) is not container or container.exit is not None:
             self._cleaner.add(container_id)  # killed or forgotten meanwhile
@@ -271,7 +270,7 @@ class ProcessContainerizer:
         elif container.exit is not None:
             self._ends.tell(container.exit)
         elif container.preparing:
-            container.cancelled.set()
+            container.preparing.set()
             self._ended(container, ContainerExited(message.container_id, killed=True, text=NEVER_RAN))
         else:
             self._client.kill(message.container_id, max(0, message.grace_ms))
@@ -372,7 +371,8 @@ class ProcessContainerizer:
         self._ends.tell_end(exited)
 
     def _with_cause(self, container: _Container, exited: ContainerExited) -> ContainerExited:
-        exited = replace(exited, killed=exited.killed and (container.asked or container.limitation is None))
+        if exited.killed and not container.asked and container.limitation is not None:
+            exited = replace(exited, killed=False)
         return with_cause(exited, self._isolation.ended(exited.container_id), container.limitation)
 
     def _exits(self) -> Iterable[ContainerExited]:
@@ -380,7 +380,7 @@ class ProcessContainerizer:
 
     def _forget_soon(self, container_id: ContainerId) -> None:
         if not self._forgotten:
-            self._outlet.call_later(0, self.on_flush)
+            self._outlet.call_later(0, lambda: self.on_flush(at_once=True))
         self._forgotten.append(container_id)
         self._cleaner.add(container_id)
 
@@ -458,7 +458,7 @@ class ProcessContainerizer:
         if container.exit is not None:
             self._ended(container, container.exit)
         elif container.preparing:
-            container.cancelled.set()
+            container.preparing.set()
             del self._containers[container_id]
         else:
             self._outlet.log("orphan_killed", level="warning", container=container_id, pid=container.pid)

@@ -60,9 +60,28 @@ def test_launch_that_is_too_long_is_never_said(client: LauncherClient) -> None:
     assert said(client) == []
 
 
+def test_a_forget_waits_for_the_next_request_or_its_timer(client: LauncherClient) -> None:
+    ours, theirs = socket.socketpair()
+    client._loop, client._socket, client._listed = (loop := Mock()), ours, True
+    forget = pack({"k": "forget", "ids": ["a"]})
+    with ours, theirs:
+        client.forget(["a"], may_wait=True)
+        client.flush_urgent()
+        assert client._unsent == forget
+
+        client.kill("b", 0)
+        client.flush_urgent()
+        assert theirs.recv(1_000) == forget + pack({"k": "kill", "id": "b", "grace_ms": 0})
+
+        loop.reset_mock()
+        client.forget(["a"], may_wait=True)
+        loop.call_later.call_args.args[1]()
+        assert theirs.recv(1_000) == forget
+
+
 def test_many_are_forgotten_in_pieces(client: LauncherClient, monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[bytes] = []
-    monkeypatch.setattr(client, "_say", told.append)
+    monkeypatch.setattr(client, "_say", lambda packed, may_wait: told.append(packed))
     ids = [f"c{number}" for number in range(LISTING_CHUNK + 1)]
 
     client.forget(ids)

@@ -89,20 +89,24 @@ class UsageCounters:
         """Count the task's resources from its launch, or `accrued_us` if that is later, until the time of its row.
         Count its end, if it has ended."""
         for day, duration_us in days_of(max(task.launched_us, accrued_us), task.seen_us):
-            self._add(
-                task,
-                day,
-                cpu_ms=task.cpus_milli * duration_us // 1_000_000,
-                gpu_ms=task.gpus_milli * duration_us // 1_000_000,
-                mem_mib_ms=task.mem_bytes * duration_us // (MIB * 1_000),
+            key, row = self._changing(task, day)
+            self.rows[key] = replace(
+                row,
+                cpu_ms=min(MAX_COUNT, row.cpu_ms + task.cpus_milli * duration_us // 1_000_000),
+                gpu_ms=min(MAX_COUNT, row.gpu_ms + task.gpus_milli * duration_us // 1_000_000),
+                mem_mib_ms=min(MAX_COUNT, row.mem_mib_ms + task.mem_bytes * duration_us // (MIB * 1_000)),
             )
         if task.ended_us:
-            failed = int(task.state in FAILURES)
-            self._add(task, task.ended_us // DAY_US, tasks=1, failed=failed, cpu_time_ms=task.cpu_time_ms or 0)
+            key, row = self._changing(task, task.ended_us // DAY_US)
+            self.rows[key] = replace(
+                row,
+                tasks=min(MAX_COUNT, row.tasks + 1),
+                failed=min(MAX_COUNT, row.failed + (task.state in FAILURES)),
+                cpu_time_ms=min(MAX_COUNT, row.cpu_time_ms + (task.cpu_time_ms or 0)),
+            )
 
-    def _add(self, task: TaskHistory, day: int, **amounts: int) -> None:
+    def _changing(self, task: TaskHistory, day: int) -> tuple[UsageKey, UsageHistory]:
+        """Mark the task's counters of that day as changed, and return them with their key."""
         key = (day, task.principal, task.role)
-        row = self.rows.get(key) or UsageHistory(*key, task.agent_id, task.hostname)
-        sums = {name: min(MAX_COUNT, getattr(row, name) + amount) for name, amount in amounts.items()}
-        self.rows[key] = replace(row, **sums)
         self.changed[key] = None
+        return key, self.rows.get(key) or UsageHistory(*key, task.agent_id, task.hostname)

@@ -46,9 +46,11 @@ class Table:
             changes = [*(f"{one} = max({one}, excluded.{one})" for one in values), "source = ''"]
             newer = " OR ".join(f"excluded.{one} > {one}" for one in values)
         items = (f"CAST(json_extract(value, '$[{at}]') AS {_sql_type(one.type)})" for at, one in enumerate(self.fields))
+        # The OFFSET keeps SQLite from flattening the subquery, which would render `value` again for every column.
+        rows = "(SELECT key, value FROM json_each(:rows) LIMIT -1 OFFSET 0)"
         self.merge = (
             f"INSERT INTO {name} (position, source, {', '.join(self.columns)}) "
-            f"SELECT :position + key + 1, :source, {', '.join(items)} FROM json_each(:rows) WHERE true "
+            f"SELECT :position + key + 1, :source, {', '.join(items)} FROM {rows} WHERE true "
             f"ON CONFLICT ({', '.join(self.key)}) DO UPDATE SET position = excluded.position, {', '.join(changes)} "
             f"WHERE {newer}"
         )

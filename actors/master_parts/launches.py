@@ -34,6 +34,7 @@ from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import SECRETS_CAPABILITY, ExecutorInfo, Launch, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.resources.operations import ResourceOperation
+from mesos_actor.protocol.resources.remainder import Remainder
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from mesos_actor.protocol.validation import rules as validation
@@ -42,6 +43,8 @@ from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, T
 
 TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""
+FEW_TASKS = 4
+"""The resources of a launch with more tasks are subtracted together."""
 OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
 
@@ -269,6 +272,7 @@ class Launches:
         executors = self._executors(framework, agent) if rehearsed is None else rehearsed
         started: list[Task] = []
         secrets: dict[str, SecretValue] = {}
+        run: Remainder | None = None  # stands for `rest` while the tasks are as large as the first
         first_problem, access = "", self.cluster.access
         for task in tasks:
             valid = started[-1] if started else None
@@ -284,8 +288,9 @@ class Launches:
             denied = problem is None and access.enforced and self._denial(framework, role, task, tasks)
             if problem is None and not denied and (task.group or (command is not None and command.secrets)):
                 problem = self._secrets_error(grant, tasks if task.group else [task], secrets)
-            if problem is None and not denied:
-                rest, problem = validation.fits(task, executors, rest)
+            if problem is None and not denied and not (run and task.executor is None and run.take(task.resources)):
+                rest, problem = validation.fits(task, executors, run.left() if run else rest)
+                run = Remainder(rest, task.resources) if valid is None and len(tasks) > FEW_TASKS else None
             problem = denied or problem
             if problem is None:
                 started.append(task)
@@ -305,11 +310,11 @@ class Launches:
             if agent.access_digest != access.digest:
                 agent.send_access(ctx, self.term.number, access)
             version = "" if agent.ledger is None else agent.ledger.version
-            run = RunTasks(
+            order = RunTasks(
                 self.term.number, framework.framework_id, framework.info, role, tuple(started), version, grant.origin
             )
-            ctx.send(agent.address, replace(run, secrets=tuple(secrets.values())) if secrets else run)
-        grant.rest = rest
+            ctx.send(agent.address, replace(order, secrets=tuple(secrets.values())) if secrets else order)
+        grant.rest = run.left() if run else rest
         return len(tasks) - len(started), first_problem
 
     def _denial(self, framework: FrameworkEntry, role: Role, task: Task, tasks: Sequence[Task]) -> str | None:

@@ -363,6 +363,28 @@ def test_more_than_the_offer_holds_is_an_error() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("cpus", "refused", "rest"),
+    [
+        ("0.5 0.5 0.5 0.5 0.5 0.5", [], "cpus:1"),
+        ("1 1 1 1 1 1", ["t4", "t5"], ""),
+        ("1 1 0.5 1 1 0.25", ["t4"], "cpus:0.25"),
+        ("5 1 1 3 1 1", ["t0", "t3"], ""),
+    ],
+)
+def test_a_large_launch_is_accounted_task_by_task(cpus: str, refused: list[str], rest: str) -> None:
+    world = World()
+    world.agent(resources=Resources.parse("cpus:4;mem:64"))
+    framework = world.framework()
+    tasks = [task(f"t{at}", Resources.of(cpus=amount)) for at, amount in enumerate(cpus.split())]
+
+    world.launch(framework, world.offers(), *tasks)
+
+    assert [task_id for task_id, *_ in drops(world)] == refused
+    [agent] = world.master.led.cluster.agents.values()
+    assert list(agent.used.values()) == [Resources.of(cpus=4) - Resources.parse(rest)]
+
+
 def test_too_many_tasks_of_one_framework_are_errors() -> None:
     world = World(MasterSettings(max_tasks_per_framework=1))
     world.agent()

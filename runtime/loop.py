@@ -61,7 +61,6 @@ class Runtime(CommittingLoop):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._done = asyncio.Event()
         self._failure_told = False
-        self._scheduled = False
         self._closed = False
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_us = 0

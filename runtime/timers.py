@@ -45,6 +45,10 @@ class Timers:
             heappop(heap)
         return heap[0][0] if heap else None
 
+    def may_be_due(self, now_us: int) -> bool:
+        """False if no timer is due. Quicker than `pop_due`, because it also counts outdated entries."""
+        return self._heap[0][0] <= now_us if self._heap else False
+
     def pop_due(self, now_us: int) -> Entry | None:
         """Pop the earliest active timer that is due. Its mark stays in its cell."""
         due_us = self.next_due_us()

@@ -12,7 +12,7 @@ import time
 from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, TypeVarTuple
 
 import msgspec
 
@@ -28,6 +28,8 @@ from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.runtime.timers import Timers
 from mesos_actor.transport.transport import Regulated, Transport
+
+Arguments = TypeVarTuple("Arguments")
 
 
 class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -114,6 +116,8 @@ class MessageLoop(ActorSystem):
         self._to_flush: list[PortCell] = []
         self._failure: MesosActorError | None = None
         self._stopping = False
+        #: whether a turn is scheduled
+        self._scheduled = False
 
     @abstractmethod
     def _schedule(self) -> None:
@@ -162,7 +166,8 @@ class MessageLoop(ActorSystem):
             self._drop(actor, sender, cause, message)
         else:
             self._inbox.append((target, sender, principal, cause, message))
-            self._schedule()
+            if not self._scheduled:
+                self._schedule()
 
     def _drop(self, actor: str, sender: Address, cause: str, message: Message) -> None:
         self.counts["dropped"] += 1
@@ -182,6 +187,8 @@ class MessageLoop(ActorSystem):
 
     def _fire_due(self) -> None:
         started_us = time.monotonic_ns() // 1_000
+        if not self._timers.may_be_due(started_us):
+            return
         for _ in range(self.settings.turn_messages):
             entry = self._timers.pop_due(started_us)
             if entry is None or not self._running:
@@ -220,10 +227,12 @@ class MessageLoop(ActorSystem):
                 effects = ctx.effects
                 if effects:
                     first = effects[0]
-                    if len(effects) == 1 and type(first) is Send and not target.holding and first.to in routes:
+                    if len(effects) > 1 or type(first) is not Send or target.holding:
+                        self._carry_out(target, effects)
+                    elif first.to in routes:
                         inbox.append((routes[first.to], target.address, LOCAL, cause, first.message))
                     else:
-                        self._carry_out(target, effects)
+                        self._send_away(target.spec.name, target.address, cause, first.to, first.message)
                     effects.clear()
             except Exception as error:  # noqa: BLE001 whatever it was, it is the actor's failure
                 self._crashed(target, error)
@@ -249,9 +258,9 @@ class MessageLoop(ActorSystem):
             self._to_flush.append(cell)
         port = cell.port
         if not isinstance(target, LostLink):
-            self._guarded(cell.name, lambda: port.on_message(sender, cause, principal, message))
+            self._guarded(cell.name, port.on_message, sender, cause, principal, message)
         elif isinstance(port, LinkListener):
-            self._guarded(cell.name, lambda: port.on_link_lost(target.node))
+            self._guarded(cell.name, port.on_link_lost, target.node)
 
     def _finish_turn(self) -> None:
         """Commit, release the held Sends, then flush."""
@@ -265,10 +274,10 @@ class MessageLoop(ActorSystem):
         if len(self._inbox) > 2 * self.settings.max_inbox:
             self._fail(InternalError(f"{len(self._inbox)} messages wait in this process: its actors flood each other"))
 
-    def _guarded(self, name: str, call: Callable[[], object]) -> None:
+    def _guarded(self, name: str, call: Callable[[*Arguments], object], *arguments: *Arguments) -> None:
         """Call a port or a caller's function. Exceptions are logged; a StorageError terminates the process."""
         try:
-            call()
+            call(*arguments)
         except StorageError as error:
             self._fail(error)
         except Exception as error:  # noqa: BLE001 a port has no supervisor: see ports.py
@@ -285,14 +294,19 @@ class MessageLoop(ActorSystem):
     def _send_from(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
         """Route a message from the local actor or port `name` to any address."""
         target = self._routes.get(to)
-        node = node_of(to)
         if target is not None:
             self._inbox.append((target, sender, LOCAL, cause, message))
-        elif not node or self.transport is None or node == self.transport.node:
-            self._dead_letter(actor_of(to) if not node or self.transport else to, sender, cause, message)
+        else:
+            self._send_away(name, sender, cause, to, message)
+
+    def _send_away(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
+        """Like `_send_from`, for an address that is not in `_routes`."""
+        node, transport = to.rpartition("/")[0], self.transport
+        if not node or transport is None or node == transport.node:
+            self._dead_letter(actor_of(to) if not node or transport else to, sender, cause, message)
         else:
             try:
-                self.transport.send(to, name, cause, message)
+                transport.send(to, name, cause, message)
             except MesosActorError as error:
                 self.counts["send_failures"] += 1
                 fields = {"to": to, "kind": type(message).__name__, "text": str(error)}
@@ -328,7 +342,7 @@ class MessageLoop(ActorSystem):
         if target is not None:
             self._inbox.append((target, cell.address, LOCAL, cause, message))
         else:
-            self._send_from(cell.spec.name, cell.address, cause, to, message)
+            self._send_away(cell.spec.name, cell.address, cause, to, message)
 
     def _arm(self, cell: Cell, name: str, delay_us: int) -> None:
         self._timers.arm(cell, name, time.monotonic_ns() // 1_000 + delay_us)

@@ -201,9 +201,10 @@ class Link:
             batches.append(Batch())
         try:
             self.queued_bytes += batches[-1].add(to, sender, cause, message)
-        finally:
+        except BaseException:
             if not batches[-1].count:
                 batches.pop()
+            raise
         self.queued_messages += 1
         return True
 

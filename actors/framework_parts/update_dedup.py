@@ -7,6 +7,8 @@ again, which receivers must tolerate after a restart anyway.
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 MAX_REMEMBERED = 100_000
 """Limit on remembered runs; the oldest is evicted."""
 
@@ -61,6 +63,7 @@ class Deliveries:
         return known is not None and number <= known[1]
 
 
+@lru_cache(maxsize=4)  # an update's id is looked up three times in a row
 def _parts(update_id: str) -> tuple[str, int]:
     """Split an id into (run, number). An id in another format counts as a separate run."""
     run, _, number = update_id.rpartition(":")

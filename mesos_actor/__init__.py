@@ -24,7 +24,14 @@ if TYPE_CHECKING:
     from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
     from mesos_actor.apps.commands.client import Commands
     from mesos_actor.apps.commands.job import Job
-    from mesos_actor.protocol.errors import ConfigError, LocalError, MesosActorError, PeerError, Unavailable
+    from mesos_actor.protocol.errors import (
+        ConfigError,
+        InvalidInput,
+        LocalError,
+        MesosActorError,
+        PeerError,
+        Unavailable,
+    )
     from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
     from mesos_actor.protocol.messages.check_values import Check, CheckStatus
     from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
@@ -119,6 +126,7 @@ _HOMES = {
     "TaskState": "mesos_actor.protocol.task_state",
     "is_terminal": "mesos_actor.protocol.task_state",
     "ConfigError": "mesos_actor.protocol.errors",
+    "InvalidInput": "mesos_actor.protocol.errors",
     "LocalError": "mesos_actor.protocol.errors",
     "MesosActorError": "mesos_actor.protocol.errors",
     "PeerError": "mesos_actor.protocol.errors",
@@ -161,6 +169,7 @@ __all__ = [
     "GroupVolume",
     "HugePages",
     "Instruction",
+    "InvalidInput",
     "Job",
     "JobFailed",
     "JobLocation",

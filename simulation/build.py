@@ -16,6 +16,7 @@ from mesos_actor.simulation.checks.accounting import UsageIsCountedOnce
 from mesos_actor.simulation.checks.agent_api import AGENT_API
 from mesos_actor.simulation.checks.base import STANDARD, ClusterInvariant, Watch
 from mesos_actor.simulation.checks.batches import BATCHES
+from mesos_actor.simulation.checks.commands import COMMANDS
 from mesos_actor.simulation.checks.endpoints import SignalledAfterTheDelay
 from mesos_actor.simulation.checks.health import HealthFollowsProbes
 from mesos_actor.simulation.checks.history import HISTORY
@@ -52,6 +53,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *SHARING,
     QuarantineNeedsEvidence,
     *VOLUMES,
+    *COMMANDS,
     UsageIsCountedOnce,
 )
 """The invariants of every simulated cluster, in the order in which they are checked."""

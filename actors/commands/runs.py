@@ -37,8 +37,8 @@ class Attempt:
     """One launch of a job."""
 
     location: JobLocation
-    session: int
-    """The scheduler's `session` at the launch."""
+    session: int | None
+    """The scheduler's session in which its accept may still arrive at the master; None: in none."""
     status: Status | None = None
     """The newest update that names the container."""
     started: bool = False
@@ -66,6 +66,8 @@ class JobRun:
     drops: int = 0
     """Consecutive launches in which it did not."""
     killed: bool = False
+    grace_s: float | None = None
+    """Of the latest kill."""
     result: JobResult | None = None
     """Set when no further attempt follows. The listener gets it once `open_streams` is empty."""
     open_streams: list[str] = field(default_factory=list)
@@ -76,17 +78,17 @@ def has_started(status: Status) -> bool:
     return status.state is TaskState.RUNNING or may_have_written(status)
 
 
-def never_started(attempt: Attempt, status: Status, session: int) -> bool:
-    """Whether `status` proves that the command has not run and never will, so that another launch is no repetition."""
-    if attempt.started:
-        return False
+def is_unknown_to_agent(attempt: Attempt, status: Status) -> bool:
+    """Whether the launch has not reached its agent, which records a launch before it starts it."""
+    return status.state is TaskState.GONE and status.reason is Reason.RECONCILIATION and attempt.status is None
+
+
+def never_started(attempt: Attempt, status: Status) -> bool:
+    """Whether the end `status` proves that the command has not run, so that another launch is no repetition."""
     if status.state is TaskState.DROPPED:
         # A host that lost power may have started the command without recording that.
-        return status.reason is not Reason.AGENT_RESTARTED
-    # An agent records a launch before it starts it, so this launch has not arrived. It cannot arrive later, because the
-    # offers of an earlier session are invalid.
-    is_unknown_to_agent = status.state is TaskState.GONE and status.reason is Reason.RECONCILIATION
-    return is_unknown_to_agent and attempt.status is None and attempt.session != session
+        return not attempt.started and status.reason is not Reason.AGENT_RESTARTED
+    return is_unknown_to_agent(attempt, status)
 
 
 def result_of(status: Status, hostname: str) -> JobResult:

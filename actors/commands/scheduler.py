@@ -37,7 +37,11 @@ DETAILS_WAIT_S = 30.0
 CLOSE_WAIT_S = 10.0
 """How long a closing scheduler waits for killed jobs beyond their grace period, before it reports them as lost."""
 
-_DEMAND, _CLOSE, _DETAILS = "demand", "close", "details/"
+OVERTAKEN_S = 10.0
+"""How long to wait for an accept that the master has not seen although it has answered a later question. Links keep
+the order of messages, so this is only a margin."""
+
+_DEMAND, _CLOSE, _DETAILS, _UNKNOWN = "demand", "close", "details/", "unknown/"
 
 
 class Kill(NamedTuple):
@@ -78,7 +82,7 @@ class CommandScheduler(Framework):
         self.labels = {"mesos-actor/kind": "commands"}
         #: The jobs whose end has not been reported, by number.
         self.jobs: dict[int, JobRun] = {}
-        #: Changes whenever all earlier launches have either reached the master or become invalid.
+        #: Counts the subscriptions. Each makes the offers of the earlier ones invalid.
         self.session = 0
         self._queues = Queues()
         self._reads = Reads(self)
@@ -121,7 +125,7 @@ class CommandScheduler(Framework):
     def _kill(self, run: JobRun, grace_s: float | None) -> None:
         if run.result is not None:
             return
-        run.killed = True
+        run.killed, run.grace_s = True, grace_s
         if run in self._queues:
             self._conclude(run, JobResult(JobState.KILLED, "Killed while it waited for resources"))
             self.set_timer(_DEMAND, 0)
@@ -177,7 +181,6 @@ class CommandScheduler(Framework):
         self._ask_for_offers()
 
     def on_error(self, reason: str, text: str) -> None:
-        self.session += 1  # a refused accept is not carried out later
         if reason == "removed":
             self.abandon(f"The master has removed the framework: {text}")
 
@@ -236,6 +239,8 @@ class CommandScheduler(Framework):
             return
         attempt = run.attempt
         if status.container_id:
+            if attempt.status is None and run.killed and must_be_killed(status.state):
+                self.kill(status.task_id, status.agent_id, run.grace_s)  # the first kill may have overtaken the launch
             attempt.status = status
         if not attempt.started and status.container_id and runs.has_started(status):
             attempt.started = True
@@ -244,17 +249,26 @@ class CommandScheduler(Framework):
         if status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED):
             if self._undetailed.setdefault(status.task_id, status) is status:
                 self.set_timer(_DETAILS + status.task_id, DETAILS_WAIT_S)
+        elif runs.is_unknown_to_agent(attempt, status) and attempt.session == self.session:
+            self.set_timer(_UNKNOWN + status.task_id, OVERTAKEN_S)
         elif is_terminal(status.state) or is_lost(status):
-            self._ended(run, attempt, status)
+            self._ended(status)
         self._stop_if_idle()
 
-    def _ended(self, run: JobRun, attempt: Attempt, status: Status) -> None:
-        del self._launched[status.task_id]
+    def _ask_again(self, task_id: TaskId) -> None:
+        if (run := self._launched.get(task_id)) is not None and run.attempt is not None:
+            run.attempt.session = None
+            self.reconcile({task_id: run.attempt.location.agent_id})
+
+    def _ended(self, status: Status) -> None:
+        run = self._launched.pop(status.task_id)
+        attempt = run.attempt
+        assert attempt is not None
         if (known := self._undetailed.pop(status.task_id, None)) is not None:
             self.cancel_timer(_DETAILS + status.task_id)
             status = status if status.state is known.state else known
         attempt.end = result = runs.result_of(status, attempt.location.hostname)
-        if runs.never_started(attempt, status, self.session):
+        if runs.never_started(attempt, status):
             run.drops += status.reason is not Reason.TASK_UNAUTHORIZED  # at its limit a principal gets no offers
             again = not run.killed and run.drops <= MAX_LOSSES
             why = f"No agent started it in {run.drops} launches; the last: {status.message}"
@@ -317,10 +331,9 @@ class CommandScheduler(Framework):
             self.abandon("Commands was closed, and the cluster did not confirm the end of the job")
             self.stop()
         elif name.startswith(_DETAILS):
-            status = self._undetailed[TaskId(name.removeprefix(_DETAILS))]
-            run = self._launched[status.task_id]
-            assert run.attempt is not None
-            self._ended(run, run.attempt, status)
+            self._ended(self._undetailed[TaskId(name.removeprefix(_DETAILS))])
+        elif name.startswith(_UNKNOWN):
+            self._ask_again(TaskId(name.removeprefix(_UNKNOWN)))
         else:
             self._reads.on_timer(name.removeprefix(reads.TIMER))
         self._stop_if_idle()

@@ -134,6 +134,11 @@ class Commands:
         """The unfinished jobs, oldest first."""
         return [cast(Listener, run.listener).job for run in self._thread.jobs()]
 
+    @property
+    def closed(self) -> bool:
+        """Whether `start` is refused: after `close`, or because the framework has failed or was removed."""
+        return self._thread.closed
+
     def close(self, *, kill: bool = True, wait: bool = True) -> None:
         """Refuse new jobs, and leave the cluster when all jobs have ended. `kill` ends them now; without it they run to
         their end, the pending ones too. `wait` blocks until all is over. May be called again, also to add `kill`."""

@@ -54,6 +54,11 @@ class SchedulerThread:
         self._thread.start()
         atexit.register(self._at_exit)
 
+    @property
+    def closed(self) -> bool:
+        """Whether new jobs are refused."""
+        return self._closed or self._scheduler._over
+
     def jobs(self) -> list[JobRun]:
         """The unfinished jobs, oldest first."""
         with self._lock:
@@ -63,7 +68,7 @@ class SchedulerThread:
         """Raises LocalError after `close`, after the scheduler's failure, and at MAX_JOBS."""
         self._check_process()
         with self._lock:
-            if self._over or self._closed:
+            if self.closed:
                 raise LocalError(f"start: {self._over or 'Commands is closed'}; make a new Commands")
             if len(self._jobs) >= MAX_JOBS:
                 raise LocalError(f"start: {MAX_JOBS} jobs are unfinished; wait for some of them")

@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, SetRoleWeight
 from mesos_actor.protocol.messages.quotas import UpdateQuotas
 from mesos_actor.protocol.messages.raft import TransferLeadership
+from mesos_actor.simulation.cluster.command_user import CommandUser
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.interface import Cluster
 from mesos_actor.simulation.cluster.intruder import Intruder
@@ -34,6 +35,7 @@ from mesos_actor.simulation.cluster.workload import (
     MarkGone,
     Redefine,
     Reserve,
+    RunCommands,
     RunJob,
     Serve,
     SetQuota,
@@ -102,6 +104,8 @@ class Play:
                     self.wind_up()
             case Reserve():
                 self.frameworks.append(sim.add_framework(lambda: Reserver(step.roles, step.offers), name=name))
+            case RunCommands():
+                self.frameworks.append(sim.add_framework(lambda: CommandUser(step.jobs), name=name))
             case Redefine():
                 self._redefine(step)
             case RunJob():

@@ -127,6 +127,12 @@ class DoChores(Step, frozen=True):
     """A framework that uses everything: custom executors, messages, kills, reconciliation, files, demand."""
 
 
+class RunCommands(Step, frozen=True):
+    """A program starts `jobs` random commands through `Commands`, about one a second."""
+
+    jobs: int = 12
+
+
 class AddAgent(Step, frozen=True):
     """One more machine."""
 
@@ -186,7 +192,7 @@ class Intrude(Step, frozen=True):
 
 AnyStep = (
     Submit | Serve | Redefine | DoChores | AddAgent | KillTask | MarkGone | Weigh | Transfer | UseRegistry | Intrude
-) | (RunJob | FailProbes | DrainAgent | Reserve | SetQuota)
+) | (RunJob | FailProbes | DrainAgent | Reserve | SetQuota | RunCommands)
 
 
 # -- drawn by chance --------------------------------------------------------------------------------------------------
@@ -273,5 +279,5 @@ def framework_names(work: Iterable[AnyStep]) -> list[str]:
 
 def framework_begins(work: Iterable[AnyStep]) -> dict[str, int]:
     """Map each framework's host name to its start time, in microseconds since the start of the simulation."""
-    times = sorted(step.at_us for step in work if isinstance(step, Submit | Serve | DoChores | Reserve))
+    times = sorted(step.at_us for step in work if isinstance(step, Submit | Serve | DoChores | Reserve | RunCommands))
     return {f"framework{number}": at_us for number, at_us in enumerate(times)}

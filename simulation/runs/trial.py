@@ -21,6 +21,7 @@ from mesos_actor.simulation.cluster.workload import (
     DoChores,
     Intrude,
     Redefine,
+    RunCommands,
     Serve,
     Submit,
     draw,
@@ -58,6 +59,8 @@ OPERATED = 0.35
 """Probability that a random run has jobs, checks and drains, and replicates its event journal."""
 WITH_VOLUMES = 0.2
 """Probability that a random run has reservations and volumes."""
+WITH_COMMANDS = 0.2
+"""Probability that a random run has a user of `Commands`."""
 WITH_HISTORY = 0.25
 """Probability that the masters of a random run keep a history."""
 HISTORY_MS = 400 * 24 * 3_600_000
@@ -243,7 +246,7 @@ def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
     timed = _draw_timed(rng, trial) + _draw_machines(random.Random(f"machines {seed}"), trial)
     trial, timed = _with_situations(rng, trial, timed)
     timed = _with_rot(random.Random(f"rot {seed}"), trial, timed)
-    trial = _with_operations(_with_updates(_with_intruder(_with_volumes(_with_teams(trial)))))
+    trial = _with_operations(_with_updates(_with_intruder(_with_volumes(_with_teams(_with_commands(trial))))))
     plan = SeededPlan(seed, _draw_chances(rng), timed)
     return msgspec.structs.replace(trial, faults=tuple(timed)), plan
 
@@ -255,6 +258,15 @@ def _with_volumes(trial: Trial) -> Trial:
         return trial
     work = tuple(sorted((*trial.work, *draw_volumes(rng)), key=lambda step: step.at_us))
     return msgspec.structs.replace(trial, work=work, shape=msgspec.structs.replace(trial.shape, disk_mb=1_024))
+
+
+def _with_commands(trial: Trial) -> Trial:
+    """In a share of the runs, add a user of `Commands`. Also uses a separate random generator."""
+    rng = random.Random(f"commands {trial.seed}")
+    if rng.random() >= WITH_COMMANDS:
+        return trial
+    step = RunCommands(3 * SECOND_US, rng.randrange(5, 25))
+    return msgspec.structs.replace(trial, work=tuple(sorted((*trial.work, step), key=lambda one: one.at_us)))
 
 
 def _with_rot(rng: random.Random, trial: Trial, timed: list[Timed]) -> list[Timed]:

@@ -236,7 +236,7 @@ def _long(value: Any) -> bool:
 
 def _word(value: Any) -> str:
     text = str(value)
-    quoted = not text or any(c in ' "=' or not c.isprintable() for c in text)
+    quoted = not text or not text.isprintable() or " " in text or '"' in text or "=" in text
     return msgspec.json.encode(text.encode("utf-8", "backslashreplace").decode()).decode() if quoted else text
 
 

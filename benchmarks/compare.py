@@ -47,6 +47,18 @@ BENCHMARKS: dict[str, tuple[str, tuple[Figure, ...]]] = {
         "benchmarks/tasks.py --tasks 1000 --rounds 1 --latency 0",
         (Figure("true tasks/s", rf"median: {NUMBER}/s", True), Figure("CPU ms a task", rf"{NUMBER} ms of our CPU")),
     ),
+    "slots": (
+        "benchmarks/tasks.py --tasks 400 --slots 2 --rounds 1 --latency 0",
+        (Figure("true tasks/s, 2 slots", rf"median: {NUMBER}/s", True),),
+    ),
+    "latency": (
+        "benchmarks/tasks.py --tasks 100 --rounds 1 --latency 100",
+        (Figure("one true task, ms", rf"offer in hand: median {NUMBER} ms"),),
+    ),
+    "register": (
+        "benchmarks/control_plane.py register",
+        (Figure("10,000 agents, CPU s", rf"master's CPU {NUMBER} s"),),
+    ),
     "control": (
         "benchmarks/control_plane.py tasks --tasks 10000 --rounds 1",
         (

@@ -42,7 +42,7 @@ from mesos_actor.isolation.pipeline.answers import NEVER_RAN, NOT_KNOWN, recover
 from mesos_actor.isolation.pipeline.command import CommandError, as_host_user
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
-from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of, sandboxes_of
+from mesos_actor.isolation.pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
 from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.fair_bounds import is_full_for
@@ -136,7 +136,7 @@ class DockerContainerizer:
         """List the engine's containers. Retries while the engine is unreachable; launches fail meanwhile."""
         self._outlet = outlet
         self._ends = ExitReporter(outlet, self._exits, self._exit_repeat_us)
-        sandboxes_of(self._work_dir).mkdir(mode=0o711, parents=True, exist_ok=True)
+        make_sandboxes(self._work_dir)
         self._calls = EngineCalls(self._open, self._options.pause_s, self._on_refused)
         self._calls.list(self._key, self._on_listed, self._on_away)
 

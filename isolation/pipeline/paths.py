@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import hashlib
 import os
+import struct
 from pathlib import Path
 
 from mesos_actor.protocol.errors import InvalidInput
@@ -11,6 +14,9 @@ from mesos_actor.protocol.ids import ContainerId, FrameworkId
 
 _NAME_MAX_BYTES = 255
 _DIGEST_CHARACTERS = 16
+_GET_FLAGS, _SET_FLAGS, _TOP_DIRECTORY = 0x80086601, 0x40086602, 0x20000
+"""FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_TOPDIR_FL of ioctl_iflags(2)."""
+_FLAGS = struct.Struct("I")
 LONG_NAME = 50
 """Ids up to this many characters are never shortened (255 bytes, minus the digest, at 4 bytes per character)."""
 
@@ -35,6 +41,20 @@ def directory_name(field: str, name: str) -> str:
 
 def sandboxes_of(work_dir: Path) -> Path:
     return work_dir / "sandboxes"
+
+
+def make_sandboxes(work_dir: Path) -> None:
+    """Create the directory of all sandboxes, and mark it as a top directory (`chattr +T`). Raises OSError.
+
+    ext4 then puts each framework's sandboxes into block groups of their own. Without a journal, it steps over every
+    recently deleted inode of a group when it creates a file, which took 0.5 ms for a sandbox after a mass deletion.
+    """
+    sandboxes_of(work_dir).mkdir(mode=0o711, parents=True, exist_ok=True)
+    descriptor = os.open(sandboxes_of(work_dir), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    with contextlib.suppress(OSError):  # only a hint, which other file systems refuse
+        [flags] = _FLAGS.unpack(fcntl.ioctl(descriptor, _GET_FLAGS, bytes(_FLAGS.size)))
+        fcntl.ioctl(descriptor, _SET_FLAGS, _FLAGS.pack(flags | _TOP_DIRECTORY))
+    os.close(descriptor)
 
 
 def sandbox_of(work_dir: Path, framework_id: FrameworkId, container_id: ContainerId) -> str:

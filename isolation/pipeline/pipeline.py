@@ -24,7 +24,7 @@ from mesos_actor.isolation.pipeline.cleanup import Cleaner
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, Isolator, IsolatorError, Limitation
-from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name, sandboxes_of
+from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name, make_sandboxes
 from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation, Sandbox, queue_of
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.usage import measure
@@ -128,7 +128,7 @@ class ProcessContainerizer:
         loop = asyncio.get_running_loop()
         self._threads = Threads(loop, PREPARE_THREADS, "containerizer", lambda: self._closed)
         self._cleaner = Cleaner(self._isolation, outlet, loop, self._exit_repeat_us, lambda: self._closed)
-        sandboxes_of(self._work_dir).mkdir(mode=0o711, parents=True, exist_ok=True)
+        make_sandboxes(self._work_dir)
         self._isolation.start(self)
         self._client.start(outlet)
 

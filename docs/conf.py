@@ -9,7 +9,7 @@ ROOT = Path(__file__).resolve().parents[1]
 PAGES = ["README.md", "CHANGELOG.md", "benchmarks/README.md", "docs/*.md", "docs/*/*.md", "examples/*/README.md"]
 SECTIONS = {
     "Start": "docs/tutorial docs/operations/installing docs/operations/production docs/from-mesos",
-    "Use": "docs/run docs/commands docs/callables docs/placement docs/discovery "
+    "Use": "docs/run docs/commands docs/callables docs/actors docs/placement docs/discovery "
     "docs/volumes docs/terminal examples/*/README",
     "Integrations": "docs/integrations docs/integrations/*",
     "Operate": "docs/operations docs/operations/* docs/page docs/teams docs/quotas docs/metrics",

@@ -21,9 +21,15 @@ if TYPE_CHECKING:
     from mesos_actor.actors.framework_parts.driver import FrameworkActor
     from mesos_actor.actors.schedulers.constraints import site_of
     from mesos_actor.actors.schedulers.scoring import Placement
+    from mesos_actor.actors.user_actors.api import Actor, Answer, DeadLetter, Group, Ref
+    from mesos_actor.actors.user_actors.cluster import BaseCluster
+    from mesos_actor.actors.user_actors.errors import ActorCrashed, ActorError, NotDelivered, OutcomeUnknown, Rejected
+    from mesos_actor.actors.user_actors.frames import ActorInfo
     from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
     from mesos_actor.apps.commands.client import Commands
     from mesos_actor.apps.commands.job import Job
+    from mesos_actor.apps.user_actors.cluster import Cluster
+    from mesos_actor.apps.user_actors.in_process import InProcessCluster
     from mesos_actor.protocol.errors import (
         ConfigError,
         InvalidInput,
@@ -86,6 +92,20 @@ _HOMES = {
     "JobLocation": "mesos_actor.actors.commands.results",
     "JobResult": "mesos_actor.actors.commands.results",
     "JobState": "mesos_actor.actors.commands.results",
+    "Actor": "mesos_actor.actors.user_actors.api",
+    "Answer": "mesos_actor.actors.user_actors.api",
+    "DeadLetter": "mesos_actor.actors.user_actors.api",
+    "Group": "mesos_actor.actors.user_actors.api",
+    "Ref": "mesos_actor.actors.user_actors.api",
+    "ActorCrashed": "mesos_actor.actors.user_actors.errors",
+    "ActorError": "mesos_actor.actors.user_actors.errors",
+    "NotDelivered": "mesos_actor.actors.user_actors.errors",
+    "OutcomeUnknown": "mesos_actor.actors.user_actors.errors",
+    "Rejected": "mesos_actor.actors.user_actors.errors",
+    "BaseCluster": "mesos_actor.actors.user_actors.cluster",
+    "ActorInfo": "mesos_actor.actors.user_actors.frames",
+    "Cluster": "mesos_actor.apps.user_actors.cluster",
+    "InProcessCluster": "mesos_actor.apps.user_actors.in_process",
     "Session": "mesos_actor.runtime.session",
     "run_executor": "mesos_actor.runtime.session",
     "running": "mesos_actor.runtime.session",
@@ -148,15 +168,23 @@ _HOMES = {
 
 __all__ = [
     "UNLIMITED",
+    "Actor",
+    "ActorCrashed",
+    "ActorError",
+    "ActorInfo",
     "AgentId",
+    "Answer",
     "Attributes",
+    "BaseCluster",
     "Check",
     "CheckStatus",
+    "Cluster",
     "ClusterExecutor",
     "Command",
     "Commands",
     "ConfigError",
     "ContainerSpec",
+    "DeadLetter",
     "Demand",
     "Discovery",
     "Executor",
@@ -166,8 +194,10 @@ __all__ = [
     "Framework",
     "FrameworkActor",
     "FrameworkId",
+    "Group",
     "GroupVolume",
     "HugePages",
+    "InProcessCluster",
     "Instruction",
     "InvalidInput",
     "Job",
@@ -180,15 +210,19 @@ __all__ = [
     "LocalError",
     "MesosActorError",
     "NamedPort",
+    "NotDelivered",
     "Offer",
     "OfferId",
     "OperationResult",
+    "OutcomeUnknown",
     "OutputLimit",
     "PeerError",
     "Placement",
     "PortMapping",
     "RLimit",
     "Reason",
+    "Ref",
+    "Rejected",
     "Resource",
     "ResourceOperation",
     "Resources",

@@ -28,6 +28,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.fault_builder import Faults
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.cluster.user_actors import SimProgram
 from mesos_actor.simulation.runs.trial import Shape, Trial, draw_trial, play
 from mesos_actor.simulation.world import faults
 from mesos_actor.simulation.world.containers import Run, run_of
@@ -94,6 +95,7 @@ __all__ = [
     "SimCluster",
     "SimFramework",
     "SimMaster",
+    "SimProgram",
     "Timing",
     "Trial",
     "Watch",

@@ -31,13 +31,19 @@ def needed_version(command: Command) -> int:
     """The version to write the command with. Later versions only add commands: a downgrade works until one is used."""
     if isinstance(command, MarkUnreachable) and command.volumes != ():
         return 4
+    if _creates_namespace(command):
+        return 4
     return FIRST_VERSION.get(type(command), 2)
+
+
+def _creates_namespace(command: Command) -> bool:
+    return isinstance(command, CreateJob) and command.job.kind == "actors"
 
 
 def entry_error(command: Command, version: int, size_bytes: int) -> str | None:
     """Why the command must not enter a log whose readers know the rules up to `version`, or None."""
     kind = type(command).__name__
-    if FIRST_VERSION.get(type(command), 1) > version:
+    if (4 if _creates_namespace(command) else FIRST_VERSION.get(type(command), 1)) > version:
         return f"{kind} needs this release on every master: upgrade or start the others, and unset max_registry_version"
     if size_bytes > MAX_COMMAND_BYTES:
         return f"{kind} has {size_bytes} bytes; at most {MAX_COMMAND_BYTES} can be kept"

@@ -23,6 +23,8 @@ def existing_record(state: RegistryState, command: CreateJob) -> FrameworkRecord
         return None
     named = (one for one in state.frameworks.values() if not one.removed and one.info.name == info.name)
     jobs = (one for one in named if one.job is not None and one.job.kind == kind)
+    if kind == "actors":  # each principal has namespaces of its own
+        jobs = (one for one in jobs if one.info.principal == info.principal)
     return min(jobs, key=lambda one: one.framework_id, default=None)
 
 

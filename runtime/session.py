@@ -221,6 +221,11 @@ class LoopHost:
             self._runtime.post(self._mailbox, Posted())
 
 
+def client_session(author: A, driver: Callable[[LoopHost], CallbackActor], keys: Keys | None, log: Log) -> Session[A]:
+    """Return a session for a driver that only dials out and persists nothing."""
+    return Session(author, driver, _runtime(keys, None, log), "client", log)
+
+
 # -- executors --------------------------------------------------------------------------------------------------------
 
 

@@ -32,6 +32,7 @@ from mesos_actor.simulation.checks.services import SERVICES
 from mesos_actor.simulation.checks.sharing import SHARING
 from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
 from mesos_actor.simulation.checks.tasks import TASKS
+from mesos_actor.simulation.checks.user_actors import ActorInvariants
 from mesos_actor.simulation.checks.volumes import VOLUMES
 from mesos_actor.simulation.cluster.agents import Runs
 from mesos_actor.simulation.cluster.cluster import SimCluster
@@ -102,6 +103,7 @@ def cluster(
     for _ in range(agents):
         sim.add_agent(resources, attributes, agent)
     if invariants:
+        ActorInvariants(sim)
         watched = [kind(sim) for kind in INVARIANTS]
         sim.final_checks += [invariant.finish for invariant in watched]
         world.invariants.append(Watch(watched))

@@ -28,6 +28,8 @@ HEARTBEAT_MS = 30_000
 """Interval of the TCP probes that close a client's dead connections."""
 MAX_CONNECTIONS = 32
 """Limit on a worker's connections besides the one that its client uses. Above it, the oldest is closed."""
+MAX_CLIENT_CONNECTIONS = 512
+"""Limit on the connections that a `SharedLaneListener` exempts: those that have sent a frame last."""
 _SOURCE = int(zmq.SRCFD)
 
 
@@ -78,17 +80,21 @@ def _link_socket(context: Context, kind: int, max_frame_bytes: int) -> Socket:
 class _ConnectionLimit:
     """Keeps the connections of `router` within `MAX_CONNECTIONS`. ZeroMQ itself accepts all, with or without a key."""
 
-    def __init__(self, context: Context, router: Socket) -> None:
+    def __init__(self, context: Context, router: Socket, max_spared: int) -> None:
         self._loop = asyncio.get_running_loop()
         #: Descriptor -> a token that identifies its connection, oldest first.
         self._open: dict[int, object] = {}
-        self._in_use = -1
+        self._in_use: dict[int, None] = {}
+        self._max_spared = max_spared
         events = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
         self._monitor = Monitor(context, self._loop, router, "lane", self._on_event, events)
 
     def spare(self, descriptor: int) -> None:
-        """Exempt the client's connection, instead of its previous one."""
-        self._in_use = descriptor
+        """Exempt the client's connection, if necessary instead of the one that was used longest ago."""
+        self._in_use.pop(descriptor, None)
+        self._in_use[descriptor] = None
+        if len(self._in_use) > self._max_spared:
+            del self._in_use[next(iter(self._in_use))]
 
     def close(self) -> None:
         self._open.clear()
@@ -96,14 +102,16 @@ class _ConnectionLimit:
 
     def _on_event(self, event: int, descriptor: int) -> None:
         self._open.pop(descriptor, None)
-        if event == zmq.EVENT_ACCEPTED:
+        if event == zmq.EVENT_DISCONNECTED:
+            self._in_use.pop(descriptor, None)
+        elif event == zmq.EVENT_ACCEPTED:
             self._open[descriptor] = object()
             self._loop.call_soon(self._close_oldest)
 
     def _close_oldest(self) -> None:
-        if len(self._open) - (self._in_use in self._open) <= MAX_CONNECTIONS:
+        if len(self._open) - len(self._in_use.keys() & self._open.keys()) <= MAX_CONNECTIONS:
             return
-        descriptor, token = next(item for item in self._open.items() if item[0] != self._in_use)
+        descriptor, token = next(item for item in self._open.items() if item[0] not in self._in_use)
         # OSError: the connection has ended, or no descriptor is free and `HANDSHAKE_LIMIT_MS` ends it.
         with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
             copy = reserved(lambda: os.dup(descriptor))
@@ -122,6 +130,8 @@ class LaneListener:
     Raises OSError if it cannot listen.
     """
 
+    _max_spared = 1
+
     def __init__(
         self, host: str, ports: Sequence[int], client_key: str, max_frame_bytes: int, on_frame: Callable[[bytes], None]
     ) -> None:
@@ -136,7 +146,7 @@ class LaneListener:
         public, router.curve_secretkey = zmq.curve_keypair()
         router.curve_server = True
         self.key = public.decode()
-        self._connections = _ConnectionLimit(self._context, router)
+        self._connections = _ConnectionLimit(self._context, router, self._max_spared)
         try:
             self.endpoint = f"tcp://{host}:{_bind(router, host, ports)}"
         except OSError:
@@ -169,6 +179,26 @@ class LaneListener:
         self._handler.send(version, request_id, status, b"", b"", b"")
 
 
+class SharedLaneListener(LaneListener):
+    """A listener for many clients that share `client_key`. `on_request` gets a frame's connection and the frame."""
+
+    _max_spared = MAX_CLIENT_CONNECTIONS
+
+    def __init__(
+        self,
+        host: str,
+        ports: Sequence[int],
+        client_key: str,
+        max_frame_bytes: int,
+        on_request: Callable[[bytes, bytes], None],
+    ) -> None:
+        super().__init__(host, ports, client_key, max_frame_bytes, lambda frame: on_request(self._peer, frame))
+
+    def reply(self, peer: bytes, frame: bytes) -> None:
+        """Send a frame over the connection `peer`, if it is still open."""
+        self._router.send(peer, frame)
+
+
 def _bind(router: Socket, host: str, ports: Sequence[int]) -> int:
     router.ipv6 = host.startswith("[")
     address = host if router.ipv6 else socket.gethostbyname(host)
@@ -193,15 +223,17 @@ class LaneDialer:
         self._context: Context | None = None
         self._links: dict[str, _Reader] = {}
 
-    def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None]) -> str:
-        """Replace the link to a worker with a new one. Returns the reason if no socket can be made, else ""."""
+    def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None], secret: str = "") -> str:
+        """Replace the link to a worker with a new one, which uses `secret` (Z85) if given, and else the dialer's own
+        key. Returns the reason if no socket can be made, else ""."""
         self.hang_up(name)
         try:
             self._context = self._context or zmq.Context()
             with contextlib.ExitStack() as on_error:
                 dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_frame_bytes))
                 dealer.curve_serverkey = key.encode()
-                dealer.curve_publickey, dealer.curve_secretkey = self.key.encode(), self._secret
+                own = secret.encode() or self._secret
+                dealer.curve_publickey, dealer.curve_secretkey = zmq.curve_public(own), own
                 keep_alive(dealer, HEARTBEAT_MS, 2 * HEARTBEAT_MS)
                 dealer.ipv6 = "[" in endpoint
                 dealer.connect(endpoint)

@@ -98,10 +98,18 @@ class Authorizer:
         if framework is not None and isinstance(message, Teardown) and framework.framework_id == message.framework_id:
             if may_act_for(framework.info.principal, ctx.principal):
                 return sender
-        elif isinstance(message, Instruct) and is_read(message):
+        elif isinstance(message, Instruct) and (is_read(message) or self._locates_own_actors(ctx, message)):
             return self.client(ctx, sender, message)
         self._audit(ctx, sender, message, urgent=self.access.has(ctx.principal, "kill"))
         return self.client(ctx, sender, message)
+
+    def _locates_own_actors(self, ctx: Context, message: Instruct) -> bool:
+        """Whether a principal asks where its own actors are. Every program with actors does so every few seconds."""
+        framework = self.cluster.frameworks.get(message.framework_id)
+        if framework is None or framework.job is None or framework.job.kind != "actors":
+            return False
+        verb = _parsed(message) if message.data.startswith(b'{"do":"locate"') else None
+        return verb is not None and verb.do == "locate" and framework.info.principal == ctx.principal
 
     def _audit(self, ctx: Context, sender: Address, message: Message, urgent: bool) -> None:
         node = node_of(sender)
@@ -113,7 +121,7 @@ class Authorizer:
         if (
             not isinstance(order, Instruct)
             or (verb := _parsed(order)) is None
-            or verb.do not in (*CONTROL_VERBS, "apply")
+            or verb.do not in (*CONTROL_VERBS, "apply", "spawn", "stop", "locate")
         ):
             return order_text(order)
         job = self.cluster.frameworks.get(order.framework_id)

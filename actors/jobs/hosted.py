@@ -122,8 +122,8 @@ class HostedScheduler(Actor):
         if message.operation_id in self._instructions:
             message = replace(message, data=SHOW)
         driver.on_message(ctx, self._master, message)
-        # The only instruction of a batch, cancel, is idempotent.
-        if self._submission.kind != "batch" and any(isinstance(effect, Persist) for effect in ctx.effects):
+        # The only instruction of a batch, cancel, is idempotent, and those for actors have tokens of their own.
+        if self._submission.kind in ("service", "cron") and any(isinstance(effect, Persist) for effect in ctx.effects):
             self._instructions = [*self._instructions, message.operation_id][-MAX_INSTRUCTIONS:]
             self._changes[INSTRUCTIONS] = msgspec.json.encode(self._instructions)
 

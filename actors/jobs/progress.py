@@ -9,6 +9,7 @@ from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.cron import Cron
 from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.actors.schedulers.service_state import ServiceState
+from mesos_actor.actors.user_actors.supervisor import ActorSupervisor
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
 from mesos_actor.protocol.messages.progress import Fault, Pending, Progress
 
@@ -19,9 +20,11 @@ REPEATED = 2
 
 
 def progress_of(scheduler: Framework, now_us: int) -> Progress:
-    """Return the progress of a batch, service or cron job; of any other scheduler, an empty one."""
+    """Return the progress of a built-in scheduler; of any other, an empty one."""
     if isinstance(scheduler, Service):
         return _of_service(scheduler.state, now_us)
+    if isinstance(scheduler, ActorSupervisor):
+        return scheduler.progress(now_us / 1e6)
     if isinstance(scheduler, Batch):
         return _of_batch(scheduler)
     return _of_cron(scheduler, now_us) if isinstance(scheduler, Cron) else Progress()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
+import msgspec
+
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.jobs.hosted import HostedScheduler
@@ -13,6 +15,7 @@ from mesos_actor.actors.schedulers.cron import Cron
 from mesos_actor.actors.schedulers.cron_spec import MakeSchedule, cron_spec
 from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.actors.user_actors.supervisor import ActorSupervisor, NamespaceSpec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, actor_of, local
 from mesos_actor.protocol.messages.bounds import MAX_FEW
@@ -29,6 +32,11 @@ def make_scheduler(make_schedule: MakeSchedule, submission: Submission) -> Frame
         return Service(service_spec(submission.spec))
     if submission.kind == "cron":
         return Cron(cron_spec(submission.spec), make_schedule)
+    if submission.kind == "actors":
+        try:
+            return ActorSupervisor(msgspec.convert(submission.spec, NamespaceSpec))
+        except msgspec.ValidationError as error:
+            raise InvalidInput(f"the namespace's spec is invalid: {error}") from None
     spec = batch_spec(submission.spec)
     if spec.saves_output:
         raise InvalidInput("task.stdout, task.stderr: a batch that the cluster runs saves no files; leave them out")

@@ -121,7 +121,9 @@ def _reduced_code(code: CodeType, _identity: int) -> tuple[Any, ...]:
     return make, tuple(code.co_filename if part == "<dynamic-code>" else part for part in parts)
 
 
-class _CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
+class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """cloudpickle's pickler, which here also keeps the file names of code."""
+
     dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
 
     def reducer_override(self, obj: Any) -> Any:
@@ -162,7 +164,7 @@ def check_size(size_bytes: int) -> None:
 def _pickled(call: Any) -> Content:
     """Pickle a call. Raises pickling errors and InvalidInput."""
     file = _Pieces()
-    _CallPickler(file, protocol=5).dump(call)
+    CallPickler(file, protocol=5).dump(call)
     return Content(file.pieces)
 
 

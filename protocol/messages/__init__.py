@@ -25,6 +25,7 @@ from mesos_actor.protocol.messages import (
     hosts,
     http,
     jobs,
+    lane,
     listings,
     operations,
     progress,
@@ -70,6 +71,7 @@ _MODULES: tuple[ModuleType, ...] = (
     secrets,
     quotas,
     operations,
+    lane,
 )
 
 

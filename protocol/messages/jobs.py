@@ -1,4 +1,4 @@
-"""Messages about jobs: the batches, services and cron jobs whose schedulers the cluster runs.
+"""Messages about jobs: the batches, services, cron jobs and namespaces of actors whose schedulers the cluster runs.
 
 A job is a framework with a log in its registry record. The log is a sequence of chunks, which the masters do not
 interpret. The leading master runs the schedulers in child processes, one per principal and kind of job.
@@ -22,7 +22,7 @@ MAX_SUBMITTED_CHUNKS = 30
 MAX_CHUNKS = 4_000
 """The chunks in the log of one job."""
 
-JobKind = Literal["batch", "service", "cron"]
+JobKind = Literal["batch", "service", "cron", "actors"]
 Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
 
 

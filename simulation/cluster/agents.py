@@ -166,7 +166,7 @@ class SimAgent:
             kind = HttpExecutor if launch.command.argv == (PROGRAM,) else NativeExecutor
             schedule, launched = self.host.kernel.schedule, self._executors.launched
             self.http_executors[launch.container_id] = kind(launch, schedule, self.http, launched)
-        elif executor_id in self._executors.makers:
+        elif executor_id in self._executors.makers or launch.command.argv in self._executors.programs:
             name, container_id = f"{self.name}-executor{self._executors_begun}", launch.container_id
             self._executors_begun += 1
             self._executors.begin(name, launch, lambda kind: self._executor_down(container_id, kind))

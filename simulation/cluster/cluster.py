@@ -26,6 +26,8 @@ from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
+from mesos_actor.actors.user_actors.api import checked_name
+from mesos_actor.actors.user_actors.supervisor import NamespaceSpec
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -39,6 +41,7 @@ from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.simulation.cluster.play import Play
 from mesos_actor.simulation.cluster.registry_clients import History
+from mesos_actor.simulation.cluster.user_actors import SimActors, SimProgram
 from mesos_actor.simulation.cluster.workload import AnyStep
 from mesos_actor.simulation.world.disk import Disk
 from mesos_actor.simulation.world.host import Host
@@ -74,6 +77,7 @@ class SimCluster:
         self.agents: list[SimAgent] = []
         self.frameworks: list[SimFramework] = []
         self.executors = SimExecutors(world)
+        self.user_actors = SimActors(world, self.executors)
         self.final_checks: list[Callable[[], None]] = []
         """Called by `check`. Each raises InvariantViolation when something does not hold."""
         self.plays: list[Play] = []
@@ -172,6 +176,11 @@ class SimCluster:
     def add_executor(self, executor_id: str, make: Callable[[], Executor]) -> None:
         """Register `make` as the factory for every executor that is launched with this id."""
         self.executors.makers[executor_id] = make
+
+    def actors(self, *, namespace: str = "default", role: str = "*", principal: str = "ada") -> SimProgram:
+        """Start a program on a host of its own (`program0`, `program1`, ...), and return its `mesos_actor.Cluster`."""
+        spec = NamespaceSpec(checked_name("namespace", namespace), role)
+        return self.user_actors.add_program([master.address for master in self.masters], spec, principal)
 
     def play(self, work: Iterable[AnyStep]) -> Play:
         """Schedule the steps of a workload."""

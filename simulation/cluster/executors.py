@@ -19,6 +19,8 @@ class SimExecutors:
     def __init__(self, world: World) -> None:
         self.makers: dict[str, Callable[[], Executor]] = {}
         """Executor id -> how to make its executor."""
+        self.programs: dict[tuple[str, ...], Callable[[Host], Executor]] = {}
+        """Command -> how to equip a host, which can be dialled, and make its executor."""
         self.hosts: dict[ContainerId, Host] = {}
         """Container -> the host of its executor's process, also after its end."""
         self.launched: list[tuple[FrameworkId, TaskId]] = []
@@ -28,14 +30,16 @@ class SimExecutors:
     def begin(self, name: str, launch: LaunchContainer, when_down: Callable[[str], None]) -> None:
         """Start an executor process on a new host called `name`. `when_down` is called with the kind of exit."""
         env, container_id = launch.env, launch.container_id
-        make, framework_id = self.makers[env[environment.EXECUTOR_ID]], FrameworkId(env[environment.FRAMEWORK_ID])
-        host = self._world.add_host(name, principal=f"executor:{container_id}")
+        framework_id, equip = FrameworkId(env[environment.FRAMEWORK_ID]), self.programs.get(launch.command.argv)
+        node = "" if equip is None else f"tcp://{name}:7000"
+        host = self._world.add_host(name, node=node, principal=f"executor:{container_id}")
+        equipped = None if equip is None else equip(host)
         host.retired = True  # an executor's process is never restarted
         host.when_down = when_down
         self.hosts[container_id] = host
 
         def driver() -> ExecutorActor:
-            executor = make()
+            executor = equipped or self.makers[env[environment.EXECUTOR_ID]]()
             _record_launches(executor, framework_id, self.launched)
             return ExecutorActor(
                 executor,

@@ -118,7 +118,7 @@ class Faults:
         self,
         who: Who,
         *,
-        at_s: float,
+        at_s: float = 0.0,
         restart_after_s: float | None = None,
         machine: bool = False,
         keep_unsynced: int = 0,
@@ -126,16 +126,16 @@ class Faults:
         """Kill a process with SIGKILL (`machine`: a power cut). Without `restart_after_s` it never restarts."""
         self._can_end(who)
         restart_us = _us_or_none("restart_after_s", restart_after_s)
-        self.add(Crash(self.host(who), _us("at_s", at_s), restart_us, machine, keep_unsynced))
+        self.add(Crash(self.host(who), self._not_past(at_s), restart_us, machine, keep_unsynced))
 
     def stop(self, who: Who, *, at_s: float, restart_after_s: float) -> None:
         """Stop a process with SIGTERM and restart it later."""
         self._can_end(who)
         self.add(Stop(self.host(who), _us("at_s", at_s), _us("restart_after_s", restart_after_s)))
 
-    def pause(self, who: Who, *, at_s: float, for_s: float | None = None) -> None:
+    def pause(self, who: Who, *, at_s: float = 0.0, for_s: float | None = None) -> None:
         """Freeze a process for `for_s` or until `calm`, for example to make a framework unresponsive."""
-        self.add(Pause(self.host(who), _us("at_s", at_s), _us_or_none("for_s", for_s)))
+        self.add(Pause(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s)))
 
     def clock(self, who: Who, *, offset_s: float = 0.0, drift_ppm: int = 0, at_s: float = 0.0) -> None:
         """Offset a host's clock by `offset_s` and make it gain `drift_ppm` parts per million."""

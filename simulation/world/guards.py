@@ -82,6 +82,8 @@ class NondeterminismError(AssertionError):
 
 _tripped: list[NondeterminismError] = []
 """The first violation since the guards were installed. Raised at the end even if an actor or driver caught it."""
+_lifted = 0
+"""The depth of `unguarded` blocks."""
 
 
 def _refuse(text: str) -> NoReturn:
@@ -94,7 +96,7 @@ def _refuse(text: str) -> NoReturn:
 def _guard(real: Callable[..., Any], called: str, instead: str) -> Callable[..., Any]:
     def guarded(*args: Any, **kwargs: Any) -> Any:
         caller = sys._getframe(1).f_globals.get("__name__", "")
-        if caller.partition(".")[0] in FREE:
+        if _lifted or caller.partition(".")[0] in FREE:
             return real(*args, **kwargs)
         _refuse(
             f"{called} was called by {caller or 'somebody'} inside a simulation, which would be another run next time: "
@@ -106,7 +108,7 @@ def _guard(real: Callable[..., Any], called: str, instead: str) -> Callable[...,
 
 def _seed(self: random.Random, a: Any = None, version: int = 2) -> None:
     caller = sys._getframe(2).f_globals.get("__name__", "") if a is None else ""
-    if a is None and caller.partition(".")[0] not in FREE:
+    if a is None and not _lifted and caller.partition(".")[0] not in FREE:
         _refuse(
             f"random.Random() without a seed was made by {caller or 'somebody'} inside a simulation, which would be "
             f"another run next time: {CHANCE}, or give it a seed"
@@ -141,3 +143,14 @@ def guarded() -> Iterator[None]:
             random.Random.seed = _real_seed  # type: ignore[method-assign]
             if _tripped:
                 raise _tripped[0] from None
+
+
+@contextlib.contextmanager
+def unguarded() -> Iterator[None]:
+    """Let all calls pass during the block, for code whose author takes care of determinism."""
+    global _lifted
+    _lifted += 1
+    try:
+        yield
+    finally:
+        _lifted -= 1

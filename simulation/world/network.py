@@ -432,6 +432,10 @@ class Network:
         end = self._ends.get(node)
         return "" if end is None else end.host
 
+    def drops(self, source: str, destination: str) -> bool:
+        """Whether a partition drops the frames from one host to another."""
+        return (source, destination) in self._cuts
+
     def _is_cut(self, one: str, other: str) -> bool:
         """Whether no link between the two can open."""
         return any(pair in self._cuts or pair in self._stalls for pair in ((one, other), (other, one)))

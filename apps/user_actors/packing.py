@@ -1,0 +1,90 @@
+"""Packs an actor's class for workers: the program's own modules as source, and what they cannot import by value."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import pickle
+import re
+import sys
+import threading
+import zipfile
+from pathlib import Path
+from types import FunctionType
+from typing import Any
+
+import cloudpickle
+import msgspec
+
+from mesos_actor.actors.user_actors.api import Actor
+from mesos_actor.actors.user_actors.frames import MAX_RECORD_BYTES
+from mesos_actor.apps.callables.modules import OwnModules
+from mesos_actor.apps.callables.pickling import CallPickler
+from mesos_actor.apps.user_actors.code import Code
+from mesos_actor.protocol.errors import InvalidInput
+
+_NAMES = re.compile(r"[^\W\d]\w*").findall
+_REGISTRY_LOCK = threading.Lock()
+
+
+class _Pickler(CallPickler):
+    """Collects the names in postponed annotations. cloudpickle leaves them out, because no code refers to them."""
+
+    def __init__(self, file: io.BytesIO, by_value: set[str]) -> None:
+        super().__init__(file, protocol=5)
+        self.annotated: list[tuple[Any, dict[str, Any]]] = []
+        self._by_value = by_value
+
+    def reducer_override(self, obj: Any) -> Any:
+        if isinstance(obj, type | FunctionType) and obj.__module__ in self._by_value:
+            if isinstance(obj, type) and issubclass(obj, msgspec.Struct):
+                fix = "define it in a module beside the script, or make it a dataclass"
+                raise InvalidInput(f"{obj.__name__}: a msgspec.Struct of {obj.__module__} cannot be sent; {fix}")
+            scope = vars(sys.modules[obj.__module__])
+            words = _NAMES(" ".join(map(str, getattr(obj, "__annotations__", {}).values())))
+            if names := {word: scope[word] for word in words if word in scope and word != "__main__"}:
+                self.annotated.append((obj, names))
+        reduced = super().reducer_override(obj)
+        if isinstance(obj, type) and isinstance(reduced, tuple) and reduced[2:] and isinstance(reduced[2], tuple):
+            reduced[2][0].pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
+        return reduced
+
+
+def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
+    """Return an encoded `Code`, and the digest of the modules in it. Raises InvalidInput."""
+    content, digest = modules.archive()
+    archive, file = content.read(0, content.size_bytes), io.BytesIO()
+    module = sys.modules.get(kind.__module__)
+    with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
+        by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
+        if module is not None and kind.__module__ not in by_value and not _is_importable(module, archive):
+            by_value.add(kind.__module__)
+            cloudpickle.register_pickle_by_value(module)
+            registered.callback(cloudpickle.unregister_pickle_by_value, module)
+        pickler = _Pickler(file, by_value)
+        try:
+            pickler.dump(kind)
+            while pickler.annotated:
+                annotated, pickler.annotated = pickler.annotated, []
+                pickler.dump(annotated)
+            pickler.dump([])
+        except (pickle.PicklingError, TypeError) as error:
+            fix = "pass references as arguments, and create locks, files and connections in the actor"
+            raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
+    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), archive, file.getvalue()))
+    if len(code) > MAX_RECORD_BYTES:
+        raise InvalidInput(
+            f"{kind.__name__}: has {len(code)} bytes with its globals and the modules beside the script, and at most "
+            f"{MAX_RECORD_BYTES} are stored; install the modules on the agents, and load data in the actor"
+        )
+    return code, digest
+
+
+def _is_importable(module: Any, archive: bytes) -> bool:
+    """Whether the module is in the archive, or installed here and thus presumably on the agents."""
+    path = Path(getattr(module, "__file__", None) or "")
+    if {"site-packages", "dist-packages"} & set(path.parts):
+        return True
+    stem = module.__name__.replace(".", "/")
+    names = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []
+    return f"{stem}.py" in names or f"{stem}/__init__.py" in names

@@ -1,0 +1,68 @@
+"""Invariants of users' actors: one incarnation at a time, calls once and in order, and no commit forgotten."""
+
+from __future__ import annotations
+
+from mesos_actor.actors.user_actors.frames import WireCall
+from mesos_actor.actors.user_actors.incarnation import Incarnation
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.world import InvariantViolation
+
+Life = tuple[str, str]
+"""An actor's name and the `life` in its task ids."""
+
+
+class ActorInvariants:
+    """Observes all incarnations of a cluster. A violation names the invariant, and ends the run."""
+
+    def __init__(self, sim: SimCluster) -> None:
+        self._sim = sim
+        self._latest: dict[Life, Incarnation] = {}
+        #: (channel, number) -> the task id in which the call has started last.
+        self._started: dict[tuple[str, int], str] = {}
+        #: (task id, channel) -> the number of the call that has started last.
+        self._order: dict[tuple[str, str], int] = {}
+        #: The values after the latest incarnation's last confirmed commit, and after each later turn that wrote.
+        self._candidates: dict[Life, list[dict[str, bytes]]] = {}
+        sim.user_actors.observer = self
+
+    def on_call(self, incarnation: Incarnation, channel: str, call: WireCall) -> None:
+        handler, _, number, retry_epoch = call
+        task_id, before = incarnation.task_id, self._started.get((channel, number))
+        if before is not None and not retry_epoch:
+            self._fail("calls-run-once", f"call {number} of {channel}, {handler}, ran in {before} and in {task_id}")
+        if before is None and number < self._order.get((task_id, channel), 0):
+            self._fail("calls-keep-their-order", f"call {number} of {channel}, {handler}, is late in {task_id}")
+        self._started[channel, number], self._order[task_id, channel] = task_id, number
+
+    def on_loaded(self, incarnation: Incarnation) -> None:
+        life, values = _life(incarnation), incarnation.state.values
+        latest = self._latest.get(life)
+        if latest is None or latest.assignment.epoch < incarnation.assignment.epoch:
+            if values not in self._candidates.get(life, [values]):
+                self._fail("actor-state-survives", f"{incarnation.task_id} starts without a write that was confirmed")
+            self._latest[life], self._candidates[life] = incarnation, [dict(values)]
+
+    def on_turn(self, incarnation: Incarnation) -> None:
+        life, values = _life(incarnation), incarnation.state.values
+        if (latest := self._latest[life]) is not incarnation:
+            self._fail("one-incarnation-at-a-time", f"{incarnation.task_id} runs after {latest.task_id} has started")
+        if values != self._candidates[life][-1]:
+            self._candidates[life].append(dict(values))
+        self.on_committed(incarnation)
+
+    def on_committed(self, incarnation: Incarnation) -> None:
+        life = _life(incarnation)
+        if self._latest.get(life) is incarnation and incarnation.state.is_clean:
+            del self._candidates[life][:-1]
+
+    def _fail(self, name: str, text: str) -> None:
+        """Raise after the current event. Inside it, the error would count as the worker's own failure."""
+
+        def violated(_world: object, _event: object) -> None:
+            raise InvariantViolation(f"{name} at {self._sim.now_s:.3f} s: {text}")
+
+        self._sim.world.invariants.append(violated)
+
+
+def _life(incarnation: Incarnation) -> Life:
+    return incarnation.assignment.name, incarnation.task_id.split(".")[-2]

@@ -1,0 +1,64 @@
+"""Users' actors on real processes, and the examples of docs/actors.md."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import mesos_actor
+from tests.actors.user_actors.samples import Ledger, Point
+from tests.cluster.real_cluster import LIMIT_S, Cluster
+
+ROOT = Path(__file__).resolve().parents[2]
+EXAMPLES = ROOT / "examples" / "actors"
+PIECES = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "actors.md").read_text(), re.DOTALL)
+
+
+def python(cluster: Cluster, *arguments: str | Path) -> str:
+    ended = subprocess.run(
+        [sys.executable, *arguments],
+        cwd=cluster.directory,
+        env=cluster.environment() | {"PYTHONPATH": str(EXAMPLES)},
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S,
+        check=False,
+    )
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    return ended.stdout
+
+
+def test_actors_survive_their_process_program_and_master(cluster: Cluster) -> None:
+    script = cluster.directory / "counter.py"
+    script.write_text(PIECES[0])
+    assert python(cluster, script) == "42\n"
+    assert python(cluster, EXAMPLES / "chat_room.py").count("text='hello'") == 2
+
+    with mesos_actor.Cluster(cluster.masters, key_dir=cluster.key_dir) as first:
+        ledger, other = first.spawn(Ledger, name="kept", detached=True), first.spawn(Ledger, shared=True)
+        assert ledger.ask(Ledger.forward, other, 1).result(LIMIT_S) == 1
+        assert ledger.ask(Ledger.move, Point(1), 2).result(LIMIT_S) == Point(3)
+        assert ledger.ask(Ledger.divide, 1, 2).result(LIMIT_S) == 0.5
+        pid = ledger.ask(Ledger.pid).result(LIMIT_S)
+        answers = [ledger.options(retry=True).ask(Ledger.append, number) for number in range(2, 300)]
+        os.kill(pid, signal.SIGKILL)
+        assert [answer.result(LIMIT_S) for answer in answers] == list(range(2, 300))
+
+    cluster.master.kill()
+    cluster.master = cluster.start_master(cluster.masters.rpartition(":")[2])
+    with mesos_actor.Cluster(cluster.masters, key_dir=cluster.key_dir, timeout_s=LIMIT_S) as second:
+        assert second.lookup("kept").ask("append", 300).result(LIMIT_S) == 300
+        assert [one.name for one in second.actors() if one.state == "running"] == ["kept"]
+    assert "Locate" not in cluster.ok("audit")
+
+
+def test_the_fault_tests_of_the_guide(bare: Cluster) -> None:
+    bare.directory.mkdir(parents=True, exist_ok=True)
+    (bare.directory / "test_guide.py").write_text("\n".join(PIECES[1:]))
+    options = ("-q", "-p", "no:cacheprovider", "-c", "/dev/null", "--rootdir", ".")
+
+    assert "4 passed, 3 xfailed" in python(bare, "-m", "pytest", *options, "test_guide.py", EXAMPLES)

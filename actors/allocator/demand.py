@@ -14,6 +14,13 @@ from mesos_actor.protocol.messages.values import Demand
 
 MAX_SHAPES_PER_ROLE = 100
 """Limit on shapes per framework and role; further ones are ignored."""
+WORK_PER_DEMAND, WORK_PER_PATTERN = 2, 20
+"""The cost of checking an agent against a demand, and against a regular expression. Other constraints cost 1."""
+
+
+def is_pattern(constraint: str) -> bool:
+    """Whether the text of a constraint may have a regular expression."""
+    return "~" in constraint or "LIKE" in constraint
 
 
 class Wanted:
@@ -23,6 +30,11 @@ class Wanted:
         self._kinds = kinds
         self.demands = [demand for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)
+        self.check_work = 0
+        """The cost of checking one agent against all constraints (suitability.py); 0 if a demand has none."""
+        if all(demand.constraints for demand in self.demands):
+            costs = (WORK_PER_PATTERN if is_pattern(text) else 1 for one in self.demands for text in one.constraints)
+            self.check_work = WORK_PER_DEMAND * len(self.demands) + sum(costs)
         self._missing = [demand.count for demand in self.demands]
         """Tasks of each shape that no offer covers yet; negative if more were launched than an offer was made for."""
         self._held: dict[AgentId, list[int]] = {}

@@ -22,6 +22,7 @@ from mesos_actor.actors.allocator.interface import Allocation, Refusal
 from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
 from mesos_actor.actors.allocator.policy import Policy
 from mesos_actor.actors.allocator.state import AllocatorState
+from mesos_actor.actors.allocator.suitability import WORK_PER_BATCH
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand
@@ -242,6 +243,7 @@ class DrfAllocator:
     def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
         self._state.all_dirty = True
         self._state.gang_visits = min(0, self._state.gang_visits) + VISITS_PER_BATCH
+        self._state.suitability.work = WORK_PER_BATCH
         return self.allocate(now_us, rng)
 
     def next_expiry_us(self) -> int | None:
@@ -256,6 +258,7 @@ class DrfAllocator:
         vector = state.kinds.vector(resources)
         for client in state.tree.walk():
             wants = client.wanted is None or client.wanted.fits(vector)
+            wants = wants and not state.suitability.exclusion(client.wanted, agent)
             if wants and not any(one.resources.contains(resources) for one in client.filters.get(agent, ())):
                 yield client.framework_id
 

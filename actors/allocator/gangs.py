@@ -50,7 +50,9 @@ def _part(
     limits = []
     for demand, count in zip(wanted.demands, missing, strict=True):
         state.gang_visits -= len(demand.constraints)
-        limits.append(0 if not (count and state.suits(demand, pool.agent_id)) else 1 if demand.spread else count)
+        limits.append(
+            0 if not count or state.suitability.unmet(demand, pool.agent_id) else 1 if demand.spread else count
+        )
     counts = wanted.packed(bundle[1], limits)
     bundle = trimmed(bundle, wanted.size_of(counts), state.kinds)
     if not any(counts) or any(one.resources.contains(bundle[0]) for one in client.filters.get(pool.agent_id, ())):

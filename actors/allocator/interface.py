@@ -36,7 +36,8 @@ class Refusal(msgspec.Struct, frozen=True, gc=False):
     (nothing free), `suppressed`, `inactive-framework`, `reserved` (free only for another role), `share` (another
     framework with a smaller share went first), `hoarding` (its unanswered offers hold too much), `demand` (its offers
     and launches make up all that it asked for), `quota` (a limit, or the guarantees of other roles), `claimed`
-    (kept for another framework), `gang` (not all of it fits), `priority` (another of its team goes first).
+    (kept for another framework), `gang` (not all of it fits), `priority` (another of its team goes first),
+    `constraint` (the agent suits none of its demands).
     """
 
     agent_id: AgentId

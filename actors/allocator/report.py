@@ -11,9 +11,13 @@ from mesos_actor.actors.allocator.quota_book import QuotaBook
 from mesos_actor.actors.allocator.quota_rules import idle_charges, quota_text
 from mesos_actor.actors.allocator.role_tree import RoleTree
 from mesos_actor.actors.allocator.state import AllocatorState
+from mesos_actor.actors.allocator.suitability import Suitability
 from mesos_actor.actors.allocator.vectors import Vector
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import total as sum_of
+
+_GENERAL = ("inactive-framework", "suppressed")
+"""The reasons that are given even for an agent that a constraint excludes."""
 
 
 def shares(tree: RoleTree) -> list[tuple[Role, FrameworkId | None, int]]:
@@ -31,10 +35,13 @@ def explain(state: AllocatorState, framework: FrameworkId, now_us: int) -> list[
     known = state.frameworks.get(framework)
     if known is None or not known.is_known:
         return []
-    refusals, ranges = [], state.priority_ranges()
+    refusals, ranges, suitability = [], state.priority_ranges(), Suitability(state.suitability.unmet)
     for pool in state.agents.values():
         for role in sorted(known.roles):
             reason, text = _why(state, known, known.clients[role], pool, now_us)
+            wanted = known.clients[role].wanted
+            if reason not in _GENERAL and (unmet := suitability.exclusion(wanted, pool.agent_id)):
+                reason, text = "constraint", unmet
             if reason == "share" and ranges.is_outranked(known.clients[role]):
                 reason, text = "priority", "it is open to the framework; its team's higher priorities go first"
             refusals.append(Refusal(pool.agent_id, role, reason, text))

@@ -121,7 +121,7 @@ class _Run:
 
     def _parts(self, client: RoleMember, pool: AgentPool, offer: Bundle) -> list[Part]:
         if client.wanted is None or not client.wanted.is_gang:
-            return [(pool, offer, [])]
+            return [] if self.state.suitability.exclusion(client.wanted, pool.agent_id) else [(pool, offer, [])]
         if client in self._gangs_tried:
             return []
         self._gangs_tried.add(client)
@@ -132,7 +132,10 @@ class _Run:
         in the order, so the team gains nothing against others."""
         state = self.state
         return any(
-            state.outranks(peer, client) and peer.entry is not None and not isinstance(state.offer_for(peer, pool), str)
+            state.outranks(peer, client)
+            and peer.entry is not None
+            and not isinstance(state.offer_for(peer, pool), str)
+            and not state.suitability.exclusion(peer.wanted, pool.agent_id)
             for peer in self.ranks.get(state.team_of(client), ())
         )
 

@@ -18,10 +18,10 @@ from mesos_actor.actors.allocator.outstanding_limit import OutstandingOfferLimit
 from mesos_actor.actors.allocator.quota_book import QuotaBook
 from mesos_actor.actors.allocator.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.allocator.role_tree import RoleTree
+from mesos_actor.actors.allocator.suitability import Suitability
 from mesos_actor.actors.allocator.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
 
@@ -60,8 +60,8 @@ class AllocatorState:
         """The known frameworks with a priority other than 0."""
         self.are_roles_teams: Callable[[], bool] = lambda: False
         """Whether only the members of a team can use its role."""
-        self.suits: Callable[[Demand, AgentId], bool] = lambda _demand, _agent: True
-        """Whether an agent meets the constraints of a demand."""
+        self.suitability = Suitability(lambda _demand, _agent: None)
+        """The master replaces its `unmet`, because only the master knows the agents' host names."""
         self.gang_visits = 0
         """How many more agents the searches for gangs may visit (gangs.py)."""
         self._is_stale = False

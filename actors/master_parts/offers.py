@@ -23,7 +23,7 @@ from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
 from mesos_actor.actors.sharing.sites import constraints_error
-from mesos_actor.protocol.ids import Address, FrameworkId, OfferId, Principal
+from mesos_actor.protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from mesos_actor.protocol.messages import scheduler
 from mesos_actor.protocol.messages.scheduler import (
     Decline,
@@ -46,6 +46,8 @@ MAX_LATE, MAX_CLAIMANTS = 100, 100
 """Limits on unanswered offers checked per turn, and on competing frameworks checked per offer."""
 BACKOFF_TURN_US = 1_000_000
 """Offer timeout for a framework in doubt (allocator/offer_backoff.py). For others, see `offer_patience_ms`."""
+MAX_CHECKED_AGENTS = 100
+"""Agents on offer that are compared with a framework's constraints. The rest count as suitable."""
 WITHHELD_US = 1_000_000
 """How long resources withheld from a framework in doubt are not allocated to it again."""
 MAX_FIRST_OFFERS = 1_000
@@ -175,7 +177,8 @@ class Offers:
         for framework_id, offers in new.items():
             where = self.cluster.frameworks[framework_id].address
             if contended := self.outstanding.contended_agents(framework_id):
-                offers[0] = replace(offers[0], contended_agents=contended)
+                contended -= self._unsuitable_on_offer(framework_id, offers[0].role)
+                offers[0] = replace(offers[0], contended_agents=max(0, contended))
             most = MAX_RESERVED_OFFERS_PER_MESSAGE if self.cluster.has_ledgers else MAX_OFFERS_PER_MESSAGE
             for at in range(0, len(offers), most):
                 ctx.send(where, scheduler.Offers(tuple(offers[at : at + most])))
@@ -189,6 +192,15 @@ class Offers:
                 self.rescind(ctx, [offer.offer_id for offers in new.values() for offer in offers], "timed-out")
                 self.want_allocation(ctx)
         self._watch_filters(ctx)
+
+    def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
+        """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
+        if self.policy is None:
+            return 0
+        state = self.policy.state
+        wanted = state.frameworks[framework_id].clients[role].wanted
+        agents = islice(self.outstanding.agents(), MAX_CHECKED_AGENTS) if wanted and wanted.check_work else ()
+        return sum(1 for agent_id in agents if state.suitability.exclusion(wanted, agent_id))
 
     def _without_withheld(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Give back the allocations of agents that fail their framework's tasks (problems/quarantine.py)."""

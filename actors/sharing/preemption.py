@@ -92,7 +92,7 @@ class Preemption:
         if offers.policy is not None:
             self.state: AllocatorState = offers.policy.state
             self.sites = Sites(tables, self.state)
-            self.state.suits = self.sites.suits
+            self.state.suitability.unmet = self.sites.unmet
             self.state.are_roles_teams = lambda: self.cluster.access.enforced
 
     @timer("claims")
@@ -215,7 +215,7 @@ class Preemption:
             holders = {one for need in possible for one in planner.evictable(need.shape, pool.taken)}
             if holders or any(_contains(pool.free_vector, need.shape) for need in possible):
                 self._work -= sum(len(need.demand.constraints) for need in possible)
-                if any(self.sites.suits(need.demand, pool.agent_id) for need in possible):
+                if not all(self.sites.unmet(need.demand, pool.agent_id) for need in possible):
                     self._work -= len(self.cluster.agents[pool.agent_id].tasks)
                     yield self.sites.site(client, pool, holders, planner.evicts)
 

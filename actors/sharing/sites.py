@@ -9,7 +9,7 @@ from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.schedulers.constraints import is_one_per_agent, parse_constraint
+from mesos_actor.actors.schedulers.constraints import first_unmet, is_one_per_agent, parse_constraint
 from mesos_actor.actors.sharing.victims import Holding, Site
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
@@ -47,19 +47,19 @@ class Sites:
         self._outstanding = tables.outstanding
         self._state = state
 
-    def suits(self, demand: Demand, agent_id: AgentId) -> bool:
-        """Whether the agent meets the demand's constraints, apart from where other tasks run."""
-        if not demand.constraints:
-            return True
-        info = self._cluster.agents[agent_id].info
+    def unmet(self, demand: Demand, agent_id: AgentId) -> str | None:
+        """The first of the demand's constraints that the agent does not meet, apart from where other tasks run."""
+        if not demand.constraints or (agent := self._cluster.agents.get(agent_id)) is None:
+            return None
+        info = agent.info
         offer = Offer(
             OfferId(""), agent_id, info.hostname, demand.role, Resources(), info.attributes, isolation=info.isolation
         )
-        return not any(parse_constraint(text).matches(offer) for text in demand.constraints)
+        return first_unmet(map(parse_constraint, demand.constraints), offer)
 
     def room_on(self, client: RoleMember, demand: Demand, site: Site) -> int:
         """How many tasks of the demand the agent may get."""
-        if not self.suits(demand, site.pool.agent_id):
+        if self.unmet(demand, site.pool.agent_id):
             return 0
         if demand.gang:
             return 1 if demand.spread else demand.count

@@ -495,4 +495,4 @@ class Demand(Value, frozen=True):
     spare: int = 0
     """How many of `count` are not tasks, but ask for more agents to choose from. Nothing is preempted for them."""
     constraints: Few[Id[str]] = ()
-    """What an agent must meet (docs/placement.md). Used to place a gang and to choose victims, not for other offers."""
+    """What an agent must meet (docs/placement.md). Agents that suit no demand of the role are usually not offered."""

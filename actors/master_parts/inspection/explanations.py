@@ -197,11 +197,13 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
         return
     events = _recent(view, framework_id=framework.framework_id)
     yield {"kind": "framework", "text": _standing(view, framework), **framework_row(view, framework), "events": events}
-    for number, refusal in enumerate(view.allocator.explain(framework.framework_id, view.now_us)):
+    detailed = 0
+    for refusal in view.allocator.explain(framework.framework_id, view.now_us):
         row = {"kind": "agent", "hostname": "", **asdict(refusal)}
         if (agent := view.cluster.agents.get(refusal.agent_id)) is not None:
             row |= {"hostname": agent.info.hostname} | _obstacle(view, framework, agent, refusal)
-            if number < MAX_DETAILED and refusal.reason in ("taken", "too-small"):
+            if detailed < MAX_DETAILED and refusal.reason in ("taken", "too-small"):
+                detailed += 1
                 row |= shortage(view, framework, agent, refusal.role)
         yield row
     yield from _refused_earlier(view, {"framework_id": framework.framework_id})

@@ -85,6 +85,10 @@ class OfferTable:
         """A lower bound on the agents that are on offer, but not to `framework`."""
         return max(0, len(self._of_agent) - self.count_of(framework))
 
+    def agents(self) -> Iterable[AgentId]:
+        """The agents that are on offer."""
+        return self._of_agent.keys()
+
     def get(self, offer: OfferId) -> Outstanding | None:
         return self._all.get(offer)
 

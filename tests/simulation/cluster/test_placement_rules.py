@@ -6,10 +6,12 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.allocator import drf_allocator
 from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.actors.schedulers.sites import Sites
 from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.protocol.messages.scheduler import Offers
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
@@ -100,3 +102,36 @@ def test_services_that_start_together_wait_briefly_for_each_others_agents(constr
     sim.run(4)
     assert sum(counts(sim)) == 16
     assert [len({agent for _, agent in one.framework.state.launched()}) for one in services] == [agents] * 4
+
+
+@pytest.mark.parametrize("can_check", [True, False], ids=["checked", "work used up"])
+def test_a_task_for_one_host_is_offered_only_that_host(monkeypatch: pytest.MonkeyPatch, can_check: bool) -> None:
+    if not can_check:
+        monkeypatch.setattr(drf_allocator, "WORK_PER_BATCH", 0)
+    sim, offered = cluster(agents=12), set[str]()
+    spec = SERVICE | {"instances": 1, "constraints": ["hostname==host7"], "command": ["sleep", "2"], "backoff": "1s"}
+    sim.add_framework(lambda: Service(service_spec(spec)))
+    sim.run(1.5)  # a new framework gets offers before it has declared its demand
+    sim.world.listen(Offers, lambda _host, message: offered.update(one.hostname for one in message.offers))
+    sim.run(15)
+
+    assert "host7" in offered and (len(offered) == 1) == can_check
+
+
+def test_why_names_the_constraint_also_for_a_host_that_is_too_small() -> None:
+    sim, mine = serving(constraints=["zone==b"], cpus=99)
+
+    refusals = sorted(sim.leader.allocator.explain(mine.framework_id, 0), key=lambda one: one.reason)
+
+    assert [(one.reason, one.text) for one in refusals[:3]] == [("constraint", "zone==b: the agent has zone a")] * 3
+    assert refusals[3].reason == "too-small"
+
+
+def test_demands_of_equal_size_for_different_hosts_are_both_met() -> None:
+    sim = zoned()
+    task = {"command": ["sleep", "99"], "instances": 2, "cpus": 5, "mem": 32}
+    groups = [task | {"name": zone, "constraints": [f"zone=={zone}"]} for zone in "ab"]
+    sim.add_framework(lambda: Batch(batch_spec({"name": "two", "task": groups})))
+    sim.run(3)
+
+    assert counts(sim) == [0, 1, 1, 1]

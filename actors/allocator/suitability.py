@@ -1,0 +1,36 @@
+"""Keeps from a framework the agents that the constraints of its declared demand exclude.
+
+A demand of one task is offered one agent at a time. Without this check, a task for a certain host would be offered
+random agents, one per round trip, and the first would return after their filters ran out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from mesos_actor.actors.allocator.demand import Wanted
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import Demand
+
+WORK_PER_BATCH = 40_000
+"""The work of all checks between two batch allocations, or for one explanation. A unit takes about a microsecond."""
+
+Unmet = Callable[[Demand, AgentId], str | None]
+"""Returns the constraint of a demand that an agent does not meet, with the agent's value; or None."""
+
+
+class Suitability:
+    """Checks agents until its work is used up. After that none is excluded, and frameworks decline instead."""
+
+    def __init__(self, unmet: Unmet) -> None:
+        self.unmet = unmet
+        self.work = WORK_PER_BATCH
+
+    def exclusion(self, wanted: Wanted | None, agent: AgentId) -> str | None:
+        """Return why the agent suits none of the demands, or None. Demands that seem met count too: launches are
+        deducted by their size alone, and so perhaps from the wrong demand."""
+        if wanted is None or not 0 < wanted.check_work <= self.work:
+            return None
+        self.work -= wanted.check_work
+        reasons = [self.unmet(demand, agent) for demand in wanted.demands]
+        return reasons[0] if all(reasons) else None

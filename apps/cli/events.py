@@ -6,8 +6,10 @@ import json
 import re
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
+from itertools import groupby
+from operator import itemgetter
 from typing import Annotated
 
 import typer
@@ -19,6 +21,7 @@ from mesos_actor.apps.terminal.table import INDENT
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, Unavailable
 
 POLL_S = 0.3
+MAX_IN_A_ROW = 5
 Since = Annotated[
     str, typer.Option(metavar="TIME", help="Only from this time on: 10m (ago), 03:05, or 2026-12-24T03:05.")
 ]
@@ -62,10 +65,8 @@ def events(
     def show(rows: Sequence[Row]) -> str | None:
         nonlocal position
         wanted = [row for row in rows if row["kind"].startswith(prefix) and since_us <= row["time_us"] <= until_us]
-        for row in wanted:
-            print(
-                json.dumps(row) if as_json else event_text(row, style, names.get(row["framework_id"], "")), flush=True
-            )
+        for text in map(json.dumps, wanted) if as_json else event_texts(wanted, style, names, sums_up=not kind):
+            print(text, flush=True)
         if not (wanted or follow):
             note("no events match")
         position = rows[-1]["position"] if rows else position
@@ -141,6 +142,18 @@ def event_text(row: Row, style: Style = PLAIN, framework: str = "") -> str:
     if len(style.wrap(text, len(local_time(0)) + 26)) == 1:
         return start + text
     return f"\n{' ' * INDENT}".join([start.rstrip(), *style.wrap(text, INDENT)])
+
+
+def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sums_up: bool) -> Iterator[str]:
+    """Yield the text of each event; `names` are the frameworks' by id. With `sums_up`, a terminal gets only the first
+    and the last of many consecutive events of one kind and framework."""
+    for (kind, framework_id), group in groupby(rows, itemgetter("kind", "framework_id")):
+        texts = [event_text(row, style, names.get(framework_id, "")) for row in group]
+        if sums_up and style.width and len(texts) > MAX_IN_A_ROW:
+            texts[1:-1] = [
+                f"{' ' * INDENT}... {len(texts) - 2:,} more; see: mesos-actor events --kind {printable(kind)}"
+            ]
+        yield from texts
 
 
 def framework_id_of(cluster: tuple[str, str, bool, float], name: str) -> str:

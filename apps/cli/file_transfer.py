@@ -9,8 +9,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
-from mesos_actor.apps.cli.output import dropped_text, note, size, truncated_text
+from mesos_actor.apps.cli.output import Row, dropped_text, note, printable, size, truncated_text
 from mesos_actor.protocol.errors import MesosActorError, NotFound
+from mesos_actor.protocol.ids import is_sidecar
 from mesos_actor.runtime.client import Client, blocking, find_task, new_id
 from mesos_actor.runtime.progress import activity
 from mesos_actor.runtime.sandbox_client import SandboxClient
@@ -23,13 +24,32 @@ def in_sandbox(
     task_id: str,
     framework_id: str,
     work: Callable[[SandboxClient], Awaitable[T]],
+    or_newest: bool = False,
 ) -> T:
-    """Return the result of `work` in a task's sandbox. `connection`: the first arguments of `blocking`."""
+    """Return the result of `work` in a task's sandbox. `connection`: the first arguments of `blocking`.
+    With `or_newest`, `task_id` may also name a framework or a service's copy, and then means its newest task."""
 
     async def find(client: Client) -> T:
-        return await work(SandboxClient(client, await find_task(client, task_id, framework_id)))
+        try:
+            task = await find_task(client, task_id, framework_id)
+        except NotFound:
+            if not or_newest or framework_id or not (tasks := await _tasks_of(client, task_id)):
+                raise
+            task = max(tasks, key=lambda row: row["launched_us"])
+            note(printable(f"mesos-actor: this is {task['task_id']}, the newest task of {task_id}"))
+        return await work(SandboxClient(client, task))
 
     return blocking(*connection, find)
+
+
+async def _tasks_of(client: Client, name: str) -> list[Row]:
+    """The tasks, without sidecars, of the frameworks with this name; or those of the copy `SERVICE.INDEX`."""
+    for framework, prefix in ((name, ""), (name.rpartition(".")[0], f"{name}.")):
+        found = await client.query("frameworks", {"name": framework}) if framework else []
+        if ids := [row["framework_id"] for row in [row for row in found if row["state"] != "removed"] or found[-1:]]:
+            rows = await client.query("tasks", {"framework_id": ids[0]}) if len(ids) == 1 else []
+            return [row for row in rows if row["task_id"].startswith(prefix) and not is_sidecar(row["task_id"])]
+    return []
 
 
 def _pieces(

@@ -187,6 +187,7 @@ def roles(
 def why(
     subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host or job name.")],
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
+    in_full: Annotated[bool, typer.Option("--all", help="List every host and event, not examples.")] = False,
     masters: Masters = "",
     key_dir: KeyDir = "",
     insecure: Insecure = False,
@@ -214,10 +215,12 @@ def why(
     from mesos_actor.apps.cli.views.why_view import print_answer
 
     problems: Sequence[Row] = ()
-    if rows[0]["kind"] == "framework":
+    if field := {"framework": "framework_id", "host": "agent_id"}.get(rows[0]["kind"]):
         with contextlib.suppress(InvalidInput):  # a master of an earlier release has no such query
-            problems = ask(masters, key_dir, insecure, timeout, "problems", {"framework_id": rows[0]["framework_id"]})
-    print_answer(rows, problems)
+            problems = ask(masters, key_dir, insecure, timeout, "problems", {field: rows[0][field]})
+    named = ask(masters, key_dir, insecure, timeout, "frameworks", {}) if field == "agent_id" else rows[:1]
+    names = {row["framework_id"]: row["name"] for row in named if field}
+    print_answer(rows, problems, names, in_full)
 
 
 def top(

@@ -320,7 +320,7 @@ def teardown(
 
 
 def logs(
-    task: Annotated[str, typer.Argument(help="The task's id.")],
+    task: Annotated[str, typer.Argument(help="The task's id. For its newest task: a job's name, or a copy (web.0).")],
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on until the task has ended.")] = False,
     stderr: Annotated[bool, typer.Option("--stderr", help="Standard error instead of standard output.")] = False,
     file: Annotated[str, typer.Option(help="Another file in the sandbox, as a relative path.")] = "",
@@ -343,6 +343,6 @@ def logs(
     async def show(box: SandboxClient) -> None:
         if not await print_file(box, path, -tail, follow) and not file and sys.stderr.isatty():
             other = "error; for standard output, leave out" if stderr else "output; for standard error, add"
-            note(f"mesos-actor: {task} has written nothing to standard {other} --stderr")
+            note(f"mesos-actor: {box.task_id} has written nothing to standard {other} --stderr")
 
-    in_sandbox((masters, key_dir, insecure, timeout), task, framework, show)
+    in_sandbox((masters, key_dir, insecure, timeout), task, framework, show, or_newest=True)

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
-from mesos_actor.apps.cli.events import event_text, holder_text
+from mesos_actor.apps.cli.events import event_texts, holder_text
 from mesos_actor.apps.cli.output import Row, age, print_rows, printable
 from mesos_actor.apps.cli.submission.away import away_text
 from mesos_actor.apps.cli.views.problems import lines_of
 from mesos_actor.apps.cli.views.tables import REFUSALS, agent_state
 from mesos_actor.apps.terminal.style import Style
 
+MAX_LISTED, EXAMPLES = 10, 2
+"""With more refusals than the first, only so many are shown for each reason."""
 
-def print_answer(rows: Sequence[Row], problems: Sequence[Row]) -> None:
-    """Print the subject's problems, and then the rows of the query `why`."""
+
+def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[str, str], in_full: bool) -> None:
+    """Print the subject's problems, and then the rows of the query `why`. `names` are the frameworks' by id."""
     style, first = Style.of(sys.stdout), rows[0]
     for problem in problems:
         command = "" if problem["command"].startswith("mesos-actor why") else problem["command"]
@@ -27,9 +30,29 @@ def print_answer(rows: Sequence[Row], problems: Sequence[Row]) -> None:
             indent = " " * (len(text) - len(text.lstrip(" ")))
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
     if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
-        print_rows(refusals, REFUSALS, False, "no agent refuses it now")
+        if in_full or len(refusals) <= MAX_LISTED:
+            print_rows(refusals, REFUSALS, False, "no agent refuses it now")
+        else:
+            _print_by_reason(refusals, style)
     if recent := [event for row in rows for event in row.get("events", ())]:
-        print("recent events:", *(event_text(event, style, first.get("name", "")) for event in recent), sep="\n")
+        print("recent events:", *event_texts(recent, style, names, sums_up=not in_full), sep="\n")
+
+
+def _print_by_reason(refusals: Sequence[Row], style: Style) -> None:
+    """Print how many hosts have each reason, and those that lack the least. Excluded hosts come last."""
+    groups: dict[str, list[Row]] = {}
+    for row in sorted(refusals, key=_lack):
+        groups.setdefault(row["reason"], []).append(row)
+    reasons = sorted(groups, key=lambda reason: (reason == "constraint", -len(groups[reason])))
+    counts = ", ".join(f"{len(groups[reason]):,} {reason}" for reason in reasons)
+    print(*style.wrap(printable(f"Hosts by reason: {counts}. Examples (--all lists every host):")), sep="\n")
+    print_rows([row for reason in reasons for row in groups[reason][:EXAMPLES]], REFUSALS, False, "")
+
+
+def _lack(row: Row) -> tuple[float, ...]:
+    """Orders hosts: those that could take the task after others have ended come first, by what must be freed."""
+    missing = row.get("missing", {})
+    return (not row.get("holders"), len(missing), *(missing[name] for name in sorted(missing)))
 
 
 def _sentences(row: Row, is_content: bool) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The times of `--since` and `--until`."""
+"""The times of `--since` and `--until`, and how `events` and `why` sum up many rows."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from datetime import datetime
 
 import pytest
 
-from mesos_actor.apps.cli.events import period_us
+from mesos_actor.apps.cli.events import event_texts, period_us
+from mesos_actor.apps.cli.views.why_view import print_answer
+from mesos_actor.apps.terminal.style import PLAIN, Style
 from mesos_actor.protocol.errors import InvalidInput
 
 NOW = datetime(2026, 6, 10, 3, 12)
@@ -32,3 +34,31 @@ def test_a_time_of_day_is_the_latest_one(since: str, until: str, start: str, end
 def test_a_wrong_period_is_refused(since: str, until: str) -> None:
     with pytest.raises(InvalidInput, match="--since"):
         period_us(since, until, NOW)
+
+
+def test_only_a_terminal_gets_a_long_run_of_events_summed_up() -> None:
+    row = {"time_us": 0, "kind": "agent-added", "task_id": "", "framework_id": "", "cause": "joined"}
+    rows = [row | {"hostname": f"h{number}"} for number in range(9)] + [row | {"hostname": "h3", "kind": "agent-gone"}]
+
+    first, more, last, gone = event_texts(rows, Style(100), {}, sums_up=True)
+
+    assert ("h0" in first, "h8" in last, "agent-gone" in gone) == (True, True, True)
+    assert more.strip() == "... 7 more; see: mesos-actor events --kind agent-added"
+    assert len(list(event_texts(rows, PLAIN, {}, True))) == len(list(event_texts(rows, Style(100), {}, False))) == 10
+
+
+def test_why_counts_many_hosts_by_reason_and_shows_the_closest(capsys: pytest.CaptureFixture[str]) -> None:
+    host = {"kind": "agent", "agent_id": "S", "role": "*", "text": "no", "reason": "too-small", "holders": [{}]}
+    rows: list[dict[str, object]] = [
+        {"kind": "framework", "framework_id": "F", "name": "web", "state": "active", "text": "It waits"},
+        *({**host, "hostname": f"far{number}", "reason": "constraint"} for number in range(30)),
+        *({**host, "hostname": f"lacks{cpus}", "missing": {"cpus": cpus}} for cpus in (40, 2, 16, 8)),
+    ]
+
+    print_answer(rows, (), {}, in_full=False)
+    _, counts, _, *examples = capsys.readouterr().out.splitlines()
+    print_answer(rows, (), {}, in_full=True)
+
+    assert counts.startswith("Hosts by reason: 4 too-small, 30 constraint.")
+    assert [line.split()[0] for line in examples] == ["lacks2", "lacks8", "far0", "far1"]
+    assert len(capsys.readouterr().out.splitlines()) == len(rows) + 1

@@ -4,38 +4,90 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
+from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import until
 from tests.cluster.real_masters import Masters
 
-OPERATIONS = Path(__file__).resolve().parents[2] / "docs" / "operations"
-PAGES = ("installing", "production", "ports", "upgrade", "sizing", "troubleshooting")
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+PAGES = (DOCS / "page.md", *sorted(DOCS.glob("operations/*.md"), key=lambda page: (page.stem == "maintenance", page)))
+"""The commands of maintenance.md stop an agent, so they come last."""
+NAMES = ("run", "exec", "kill", "teardown", "gone", "access remove", "start", "chaos", "why")
+"""Commands that the pages only name, without the arguments that they need."""
+ELSEWHERE = (
+    "chaos --",  # starts a cluster of its own: test_chaos.py
+    "start --http on --containerizers docker",  # needs Docker Engine
+    "keys rotate",  # needs a restart of every process: test_key_rotation.py
+    "keys retire",
+    "submit --resume",  # needs a local scheduler that has died: test_submit.py
+)
+"""The beginnings of commands of which only the options are checked here."""
+LAST = ("teardown ID", "gone AGENT", "access set prometheus --rights view")
+"""They take away what other commands need."""
+ENDLESS = ("page", "events -f")
+ADAPTED = {
+    "init --client": ("init", "--client", "--key-dir", "client"),
+    "trace TASK": ("trace", "t.0"),
+    "keys revoke HOST": ("keys", "revoke", "10.0.1.7"),
+    "run --health-cmd LINE": ("run", "--health-cmd", "true", "--cpus", "0.1", "--", "true"),
+}
+"""The arguments of commands whose placeholders mean something else than on the other pages."""
 
 
-def commands_of(page: str) -> list[str]:
-    """Return the commands in the page's shell blocks and inline code, except `init`, which the fixture runs."""
-    text = (OPERATIONS / f"{page}.md").read_text()
-    blocks = "".join(re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
-    found = re.findall(r"^mesos-actor (.*)", blocks, re.MULTILINE) + re.findall(r"`mesos-actor ([^`]*)`", text)
-    return [command for command in found if not command.startswith("init ")]
+def commands_of(page: Path) -> list[str]:
+    """Return the commands in the page's shell blocks and inline code, without comments, redirections and options in
+    brackets."""
+    text = page.read_text()
+    blocks = "".join(re.findall(r"^```(?:sh|console)\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
+    found = re.findall(r"^(?:\$ )?mesos-actor (.*)", blocks, re.MULTILINE) + re.findall(r"`mesos-actor ([^`]*)`", text)
+    lines = (re.split(r" +[#>\[]", one)[0].replace("$(date +%F)", "today") for one in found)
+    return list(dict.fromkeys(lines))
 
 
-def test_every_command_succeeds(tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest) -> None:
-    cluster = Masters(tmp_path / "cluster", cluster_keys)
+def test_every_command_succeeds(
+    tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = Masters(tmp_path / "cluster", Path(shutil.copytree(cluster_keys, tmp_path / "own-keys")))
     request.addfinalizer(cluster.end)
     cluster.form()
-    cluster.start_agent("h1")
-    cluster.ok("service", "apply", cluster.file("web.toml", 'name = "web"\nshell = "exec sleep 999"\ncpus = 0.1'))
-    batch = cluster.batch("waits", shell="true", cpus=1_000)
-    cluster.until_task("web.0.1", "RUNNING")
-    until(lambda: cluster.framework(batch).get("state") == "active", "the batch has subscribed")
-    words = {"HOST": "h1", "TASK": "web.0.1", "SERVICE": "web", "BATCH": batch}
-    commands = dict.fromkeys(command for page in PAGES for command in commands_of(page))
-    assert len(commands) > 20
+    cluster.start_agent("h7")
+    monkeypatch.chdir(tmp_path)
+    for name, value in cluster.environment().items():
+        monkeypatch.setenv(name, value)
 
-    for command in sorted(commands, key=lambda one: one == "masters transfer"):  # last: it interrupts the others
-        arguments = [str(tmp_path / word) if word.endswith(".json") else word for word in shlex.split(command)]
-        cluster.ok(*(words.get(word, word) for word in arguments))
+    def run(*arguments: str) -> None:
+        with pytest.raises(SystemExit) as ended:
+            app.run(list(arguments))
+        assert ended.value.code == 0, shlex.join(arguments)
+
+    web = 'name = "web"\nshell = "exec sleep 999"\ncpus = 0.1\n[[sidecar]]\nname = "clock"\nshell = "exec sleep 999"'
+    run("service", "apply", cluster.file("web.toml", web), "--wait")
+    cluster.start_agent("h8")
+    batch, ended = cluster.batch("waits", shell="true", cpus=1_000), cluster.batch("ends", shell="true")
+    until(lambda: cluster.rows("tasks", task_id="t.0", framework_id=ended, state="FINISHED"), "a task has ended")
+    until(lambda: cluster.cli("trace", "t.0").status == 0, "the history has the task")
+    (tmp_path / "agent.toml").write_text('isolation = "process"\nport = 0\nwork_dir = "checked"')
+    words = {"HOST": "h7", "TASK": "web.0.1", "SERVICE": "web", "FRAMEWORK": "web", "BATCH": batch, "NAME": "ann"}
+    words |= {"sleep-39e999.0": "t.0", "ID": batch, "AGENT": cluster.rows("agents", hostname="h8")[0]["agent_id"]}
+    commands = [command for page in PAGES for command in commands_of(page)]
+    assert len(commands) > 80 and all(any(one.startswith(start) for one in commands) for start in ELSEWHERE)
+
+    for command in sorted(commands, key=lambda one: one in LAST):
+        arguments = [
+            words.get(word, Path(word).name if word.startswith("/") else word) for word in shlex.split(command)
+        ]
+        if command in NAMES or command.startswith(ELSEWHERE):
+            run(*arguments, "--help")
+        elif command.startswith(ENDLESS):
+            process = cluster.spawn(*arguments, *("--port", "0") * (arguments[0] == "page"))
+            printed = until(process.out, f"{command} prints")
+            assert arguments[0] != "page" or b"mesos-actor" in urlopen(printed.strip()).read()
+        else:
+            if command == "uncordon HOST":
+                run("cordon", "h7")
+            run(*ADAPTED.get(command, arguments))

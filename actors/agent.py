@@ -152,6 +152,10 @@ class Agent(Actor):
     def on_apply_settings(self, ctx: Context, sender: Address, message: ApplySettings) -> None:
         apply_settings(ctx, self.settings, message, self)
 
+    def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
+        self.workload.ended.limit = settings.max_completed_tasks
+        self.streams.set_retries(settings.update_retry_ms * 1_000, settings.update_retry_max_ms * 1_000)
+
     # -- start, recovery --------------------------------------------------------------------------------------------
 
     def on_start(self, ctx: Context) -> None:

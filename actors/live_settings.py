@@ -1,7 +1,8 @@
 """The settings that a running master or agent can change, and how its parts get the new values.
 
-A field belongs here only if every part reads it from the settings each time, and keeps nothing derived from it. A new
-value holds for later decisions: a running timer keeps its deadline, and a lower limit removes nothing.
+A part reads a live field from the settings each time, or derives its own values anew in a method
+`use_settings(ctx, settings)`. A new value holds for later decisions: a running timer keeps its deadline, and a lower
+limit ends no work.
 """
 
 from __future__ import annotations
@@ -17,34 +18,66 @@ LIVE = {
         "agent_removal_interval_ms",
         "allocation_interval_ms",
         "demand_patience_ms",
+        "event_write_delay_ms",
         "first_offer_patience_ms",
         "hold_timeout_ms",
         "max_agents",
+        "max_completed_frameworks",
+        "max_completed_tasks_per_framework",
         "max_frameworks",
         "max_frameworks_per_principal",
+        "max_missed_pings",
+        "max_offers_per_principal",
+        "max_pending_operations",
         "max_registry_bytes_per_principal",
         "max_tasks_per_framework",
+        "max_tasks_per_principal",
         "offer_patience_ms",
+        "offer_timeout_ms",
+        "ping_interval_ms",
         "preemption_max_grace_ms",
+        "proposal_deadline_ms",
+        "quarantine_failures",
+        "quarantine_ms",
+        "quota_recovery_timeout_ms",
         "recovery_removal_limit_permille",
         "registry_max_age_ms",
         "reregister_window_ms",
     ),
-    "agent": ("executor_registration_timeout_ms", "gc_delay_ms", "gc_interval_ms", "max_executors", "max_queued_tasks"),
+    "agent": (
+        "executor_registration_timeout_ms",
+        "executor_reregistration_timeout_ms",
+        "gc_delay_ms",
+        "gc_interval_ms",
+        "max_completed_tasks",
+        "max_executors",
+        "max_queued_tasks",
+        "max_tasks",
+        "oversubscription_interval_ms",
+        "oversubscription_permille",
+        "registration_backoff_max_ms",
+        "registration_backoff_ms",
+        "update_retry_max_ms",
+        "update_retry_ms",
+        "usage_interval_ms",
+    ),
 }
 """Actor -> the fields of its settings that it applies while it runs."""
 
 
 def apply_settings(ctx: Context, old: MasterSettings | AgentSettings, message: ApplySettings, *owners: object) -> None:
-    """Replace `old` by the changed settings in `owners` and in their parts. A field that is not in `LIVE` is logged,
-    and nothing changes."""
+    """Replace `old` by the changed settings in `owners` and in their parts, and call each one's `use_settings`. A field
+    that is not in `LIVE` is logged, and nothing changes."""
     live = LIVE["master" if isinstance(old, MasterSettings) else "agent"]
     if fixed := [name for name, _ in message.values if name not in live]:
         ctx.warn("settings_refused", text=f"{', '.join(fixed)} cannot change without a restart")
         return
     new = msgspec.structs.replace(old, **dict(message.values))
-    for owner in owners:
-        for holder in (owner, *getattr(owner, "__dict__", {}).values()):
-            for name, value in getattr(holder, "__dict__", {}).items():
-                if value is old:
-                    setattr(holder, name, new)
+    holders = {id(one): one for owner in owners for one in (owner, *getattr(owner, "__dict__", {}).values())}
+    for holder in holders.values():
+        for name, value in getattr(holder, "__dict__", {}).items():
+            if value is old:
+                setattr(holder, name, new)
+    for holder in holders.values():
+        if use := getattr(holder, "use_settings", None):
+            use(ctx, new)

@@ -16,6 +16,7 @@ from mesos_actor.actors.composition import after_commit, after_refusal, recovers
 from mesos_actor.actors.master_parts.proposals import Operation
 from mesos_actor.actors.master_parts.registry_client import RegistryClient
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.audit import OK, shortened
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.access import AuditLine, OrderServed
@@ -47,6 +48,9 @@ class Auditor:
         """(sender, operation) -> the hash of an unanswered order's text, and its line; oldest first."""
         self._writes: Counter[str] = Counter()
         self._count = 0
+
+    def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
+        self._is_replicated = settings.event_write_delay_ms > 0
 
     def begin(self, ctx: Context, sender: Address, order: Message, text: str, source: str, urgent: bool) -> None:
         """Add the line of an order, unless it is the retry of an unanswered one. `urgent`: propose the line even while

@@ -125,6 +125,9 @@ class ClientRequests:
         self._usages: dict[ContainerId, Usage] = {}
         self._measured_us: int | None = None
 
+    def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
+        self._usage_max_age_us = settings.usage_interval_ms * 1_000
+
     def _await(self, ctx: Context, asker: Address, question: Question) -> OperationId | None:
         """Return an internal id for the request. If too many are pending, refuse the request and return None."""
         for name, waiting in list(self._waiting.items()):

@@ -36,7 +36,7 @@ class EndedTasks:
     with most tasks loses them."""
 
     def __init__(self, limit: int) -> None:
-        self._limit = limit
+        self.limit = limit
         #: sequence number, in order of end time -> (key, task), oldest first
         self._tasks: dict[int, tuple[str, TaskReport]] = {}
         self._newest = 0
@@ -56,10 +56,11 @@ class EndedTasks:
         ended_us = task.history[-1][0] if task.history else 0
         self._newest = max(self._newest + 1, ended_us)
         self._tasks[self._newest] = (key, task)
-        if len(self._tasks) <= self._limit:
+        if len(self._tasks) <= self.limit:
             return []
         numbers, teams = list(self._tasks), [task.role.partition("/")[0] for task in self]
-        return [self._tasks.pop(numbers[at])[0] for at in sorted(evicted(teams, 1 + self._limit // 10))]
+        count = len(self._tasks) - self.limit + self.limit // 10
+        return [self._tasks.pop(numbers[at])[0] for at in sorted(evicted(teams, count))]
 
     def restore(self, records: Iterable[tuple[str, TaskReport]]) -> list[str]:
         """Load the persisted tasks. Returns the keys of the records beyond the limit."""

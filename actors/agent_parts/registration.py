@@ -68,15 +68,16 @@ class Registration:
         self._asked = False
         #: Number of the latest RegisterAgent. The reported state must not change until the reply: see on_registered.
         self._attempt = 0
-        self._backoff_us = Backoff(
-            settings.registration_backoff_ms * 1_000, settings.registration_backoff_max_ms * 1_000
-        )
+        self._backoff_us = _backoff_of(settings)
         self._ping_timeout_us = 0
         self._recovery_us = 0
         #: Whether NEW_AGENT_PATIENCE_US applies to the latest request.
         self._is_patient = False
         #: (sender, order) of launches that wait for the registration reply
         self._held: list[tuple[Address, RunTasks]] = []
+
+    def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
+        self._backoff_us = _backoff_of(settings)
 
     @property
     def agent_id(self) -> AgentId:
@@ -333,3 +334,7 @@ class Registration:
             text = f"{text}. {left}"
         ctx.warn("agent_refused", text=text)
         ctx.stop(text)
+
+
+def _backoff_of(settings: AgentSettings) -> Backoff[int]:
+    return Backoff(settings.registration_backoff_ms * 1_000, settings.registration_backoff_max_ms * 1_000)

@@ -72,6 +72,9 @@ class StatusUpdates:
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()
 
+    def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
+        self._max_streams = settings.max_tasks * MAX_STREAMS_PER_TASK
+
     def send_state(
         self, ctx: Context, run: TaskRun, state: TaskState, reason: Reason = Reason.NONE, message: str = ""
     ) -> None:

@@ -86,6 +86,9 @@ class Tasks:
         #: Called when a command task with checks has started, or is found running after a restart.
         self.check_listeners: list[Callable[[Context, TaskRun], None]] = []
 
+    def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
+        self._max_tasks = settings.max_tasks
+
     # -- accept -----------------------------------------------------------------------------------------------------
 
     def run(self, ctx: Context, message: RunTasks) -> None:

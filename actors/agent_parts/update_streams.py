@@ -145,6 +145,13 @@ class UpdateStreams:
         self.unsaved: dict[TaskKey, Stream] = {}
         """Streams whose last acknowledgement is not in their record yet."""
 
+    def set_retries(self, retry_us: int, retry_max_us: int) -> None:
+        """Change the retry intervals, also of the existing streams. A retry that is due keeps its time."""
+        if (retry_us, retry_max_us) != (self._retry_us, self._retry_max_us):
+            self._retry_us, self._retry_max_us = retry_us, retry_max_us
+            for stream in self.streams.values():
+                stream.retries_us = Backoff(retry_us, retry_max_us)
+
     def open(self, framework_id: FrameworkId, task_id: TaskId, run_id: ContainerId, launched_us: int = 0) -> Stream:
         """Create a stream in STAGING. It need not be persisted before its first update."""
         stream = Stream(framework_id, task_id, run_id, Backoff(self._retry_us, self._retry_max_us))

@@ -14,6 +14,7 @@ from mesos_actor.actors.composition import Composition, after_commit, timer
 from mesos_actor.actors.master_parts.proposals import Operation, Pending, Request
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.metrics.series import Histogram
+from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -68,6 +69,10 @@ class RegistryClient:
         self.commit_listeners: list[Callable[[Context, Command, ClusterRecords], None]] = []
         """Called with each committed command and the records that it changed."""
         self._deposed = deposed
+
+    def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
+        self.pending.limit = settings.max_pending_operations
+        self.pending.deadline_us = settings.proposal_deadline_ms * 1_000
 
     def propose(
         self, ctx: Context, subject: Hashable, command: Command, request: Request | None = None, request_id: str = ""

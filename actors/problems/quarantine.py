@@ -27,6 +27,7 @@ from mesos_actor.actors.problems.suspects import (
     successes,
     worked,
 )
+from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.messages.values import Condition
 
@@ -70,6 +71,12 @@ class Quarantine:
         self._tallies: dict[FrameworkId, _Tally] = {}
         #: frameworks with a long streak that have yet to be judged, each with its latest failure
         self._open: dict[FrameworkId, Failure] = {}
+
+    def use_settings(self, ctx: Context, settings: MasterSettings) -> None:
+        self._least = settings.quarantine_failures
+        if not self._least:
+            for agent_id in list(self.suspects):
+                self.release(ctx, agent_id, "quarantine_failures was set to 0")
 
     # -- evidence
 

@@ -52,10 +52,13 @@ class Oversubscription:
         self._tasks = tasks
         self._changed = changed
         self._totals = tuple(map(settings.resources.scalar, KINDS))
-        self._budget = tuple(total * settings.oversubscription_permille // 1_000 for total in self._totals)
         #: container -> (its last measurement, how many there have been)
         self._known: dict[ContainerId, tuple[Usage, int]] = {}
         self._peaks: deque[Load] = deque(maxlen=SAMPLES)
+
+    @property
+    def _budget(self) -> tuple[int, ...]:
+        return tuple(total * self._settings.oversubscription_permille // 1_000 for total in self._totals)
 
     def begin(self, ctx: Context) -> None:
         """Start measuring, if oversubscription is on."""

@@ -17,9 +17,19 @@ class PrincipalLimits:
     def __init__(self, cluster: ClusterState, outstanding: OfferTable) -> None:
         self._cluster = cluster
         self._outstanding = outstanding
-        self._max_tasks = cluster.settings.max_tasks_per_principal
-        self._max_offers = cluster.settings.max_offers_per_principal
-        self.are_set = bool(self._max_tasks or self._max_offers)
+
+    @property
+    def _max_tasks(self) -> int:
+        return self._cluster.settings.max_tasks_per_principal
+
+    @property
+    def _max_offers(self) -> int:
+        return self._cluster.settings.max_offers_per_principal
+
+    @property
+    def are_set(self) -> bool:
+        settings = self._cluster.settings
+        return bool(settings.max_tasks_per_principal or settings.max_offers_per_principal)
 
     def task_room(self, principal: Principal) -> int:
         """How many more tasks the principal may launch."""

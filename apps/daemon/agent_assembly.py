@@ -58,13 +58,20 @@ class AgentAssembly:
     """`has_master`: the process is a one-host cluster. `transport` may be called once the runtime has started."""
 
     def __init__(self, config: StartConfig, has_master: bool, log: Log, transport: Callable[[], ZmqTransport]) -> None:
-        #: Replaced by a reload, so that a restarted actor has the running settings.
         self.config = config
         self._has_master = has_master
         self._log = log
         self._downloads = Downloads(config.agent_settings(Resources(), masters=()))
         self._transport = transport
+        self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
+
+    def reload(self, config: StartConfig) -> None:
+        """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
+        self.config = config
+        self._downloads.settings = settings = config.agent_settings(Resources(), masters=())
+        if self._output is not None:
+            self._output.limit = OutputLimit(settings.output_file_bytes, settings.output_files)
 
     def add_to(self, runtime: Runtime, work_dir: Path, keys: Keys | None, listen: str) -> None:
         """Add the ports and the actor. `listen` is the process's ZeroMQ endpoint. Raises ConfigError."""
@@ -134,8 +141,8 @@ class AgentAssembly:
                 "keeps no limits"
             ) from None
         inner = made[names[0]] if len(made) == 1 else ComposingContainerizer(made)
-        limit = OutputLimit(settings.output_file_bytes, settings.output_files)
-        return PrivacyCleanup(BoundedOutput(inner, OutputWatch(work_dir, limit)), work_dir.absolute())
+        self._output = OutputWatch(work_dir, OutputLimit(settings.output_file_bytes, settings.output_files))
+        return PrivacyCleanup(BoundedOutput(inner, self._output), work_dir.absolute())
 
     def _hidden(self, resources: Resources) -> tuple[Hidden, ...]:
         """The directories that tasks must not see while the access table is enforced: keys, state and volumes."""

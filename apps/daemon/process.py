@@ -63,6 +63,7 @@ if TYPE_CHECKING:
     from mesos_actor.apps.port_sharing.shared_port import SharedPort
     from mesos_actor.isolation.disk.space import DiskSpacePort
     from mesos_actor.raft.node import RegistryPort
+    from mesos_actor.runtime.history.port import HistoryPort
 
 LOOPBACK = "127.0.0.1"
 GC_AFTER = 50_000
@@ -91,6 +92,8 @@ class Daemon:
         self.reserve = Reserve(self._directory() / "reserve")
         self.settings = SettingsPort(config, self.part.role, load or (lambda: config), self._on_reload)
         self.disk: DiskSpacePort | None = None
+        self.registry: RegistryPort | None = None
+        self.history: HistoryPort | None = None
         self.stop_wished = False
         self._notify_socket = take_notify_socket()
         self._sealing_keys: tuple[bytes, ...] = ()
@@ -285,7 +288,13 @@ class Daemon:
         if self.disk is not None:
             self.disk.low_bytes = self._disk_low_bytes()
         if self.agent is not None:
-            self.agent.config = config
+            self.agent.reload(config)
+        if self.registry is not None:
+            self.registry.replica.members.limit_version(config.master.max_registry_version)
+        if self.history is not None:
+            from mesos_actor.apps.history.assembly import retention_of
+
+            self.history.retention = retention_of(config)
 
     def _transport(self) -> ZmqTransport:
         assert self.transport is not None  # opened before any port starts
@@ -302,13 +311,13 @@ class Daemon:
         from mesos_actor.apps.schedulers.port import SchedulersPort
 
         return_long_blocks()
-        registry = self._registry()
+        registry = self.registry = self._registry()
         share_permille = self.config.master.max_outstanding_share_permille
 
         history = None
         if keeps_history := self.config.master.history_max_age_ms > 0:
             own = own_master(self.config, self.part, own_hosts(self.config.masters))
-            history = history_port(runtime, self.config, own, self._directory())
+            history = self.history = history_port(runtime, self.config, own, self._directory())
 
         def master() -> Master:
             settings = self.config.master  # a reload may have changed them

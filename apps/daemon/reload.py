@@ -22,11 +22,25 @@ from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {ReloadSettings: Sender.KEY_HOLDER}
 
+_OF_PORTS = {
+    "master": ("disk_low_bytes", "history_max_age_ms", "history_max_bytes", "max_registry_version"),
+    "agent": ("disk_low_bytes", "fetcher_cache_bytes", "fetcher_stall_timeout_ms", "output_file_bytes", "output_files"),
+}
+"""The settings that the process passes to its ports in `on_change`."""
 RELOADED = frozenset(
-    {"log_level", "master.disk_low_bytes", "agent.disk_low_bytes"}
-    | {f"{actor}.{field}" for actor, fields in LIVE.items() for field in fields}
+    {"log_level", *(f"{table}.{field}" for table in LIVE for field in (*LIVE[table], *_OF_PORTS[table]))}
 )
 """The settings that a reload applies."""
+SWITCHES = ("master.history_max_age_ms", "agent.oversubscription_permille")
+"""Of those, the ones whose value 0 leaves out a part of the process. A change from or to 0 needs a restart."""
+_AT_START = "containerizers get it once, at their start"
+FIXED = {
+    "master.max_outstanding_share_permille": "without a limit, the allocator does not count unanswered offers",
+    "agent.container_pids_limit": _AT_START,
+    "agent.disk_watch_interval_ms": _AT_START,
+    "agent.images_max_bytes": _AT_START,
+}
+"""The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""
 FIRST_START = ("initialize", "replace", "moved")
 """Settings for one start, which a reload ignores."""
 
@@ -45,7 +59,7 @@ def changes(running: StartConfig, read: StartConfig, role: str) -> list[Change]:
     """Compare the settings that a process in `role` uses."""
     old, new = running.values(role), read.values(role)
     found = [
-        Change(name, shown_value(old[name]), shown_value(value), "applied" if name in RELOADED else "needs restart")
+        Change(name, shown_value(old[name]), shown_value(value), *_result(name, old[name], value))
         for name, value in new.items()
         if value != old[name] and name not in FIRST_START
     ]
@@ -54,6 +68,12 @@ def changes(running: StartConfig, read: StartConfig, role: str) -> list[Change]:
             source = f"{read.sources[name]} overrides the file"
             found.append(Change(name, shown_value(old[name]), shown_value(in_file), "overridden", source))
     return found
+
+
+def _result(name: str, old: object, new: object) -> tuple[Literal["applied", "needs restart"], str]:
+    if name in SWITCHES and not (old and new):
+        return "needs restart", "only a restart turns it on or off"
+    return ("applied", "") if name in RELOADED else ("needs restart", FIXED.get(name, ""))
 
 
 def shown_value(value: Any) -> str:

@@ -25,9 +25,13 @@ def history_port(runtime: Runtime, config: StartConfig, own: str, work_dir: Path
         own,
         config.masters,
         lambda _outlet: FileDatabase(work_dir / DIRECTORY, LOW_FACTOR * settings.disk_low_bytes),
-        Retention(settings.history_max_age_ms * 1_000, settings.history_max_bytes),
+        retention_of(config),
         _tracer(runtime, config.otlp_endpoint) if config.otlp_endpoint else None,
     )
+
+
+def retention_of(config: StartConfig) -> Retention:
+    return Retention(config.master.history_max_age_ms * 1_000, config.master.history_max_bytes)
 
 
 def _tracer(runtime: Runtime, endpoint: str) -> Callable[[Sequence[TaskHistory]], None]:

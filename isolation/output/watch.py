@@ -71,7 +71,8 @@ class OutputWatch:
     ) -> None:
         self._new_schedule = schedule
         self._work_dir = work_dir.absolute()
-        self._limit = limit
+        self.limit = limit
+        """A change holds for the containers that have not needed their limit yet."""
         self._watched: dict[ContainerId, _Watched] = {}
         #: A heap of (check time, tie-breaker, container id), with one entry per container.
         self._due: list[tuple[float, int, ContainerId]] = []
@@ -109,7 +110,7 @@ class OutputWatch:
     def _limit_of(self, watched: _Watched) -> OutputLimit:
         if watched.limit is None:
             _, output, resources = watched.asked
-            watched.limit = output_limit(output, self._limit, self._volume_bytes, resources.disk_bytes())
+            watched.limit = output_limit(output, self.limit, self._volume_bytes, resources.disk_bytes())
         return watched.limit
 
     def end(self, container_id: ContainerId) -> None:

@@ -44,7 +44,7 @@ class Downloads:
     """The downloads of one agent. Thread-safe. Without `settings`, nothing is cached."""
 
     def __init__(self, settings: ContainerSettings | None = None) -> None:
-        self._settings = settings or ContainerSettings(fetcher_cache_bytes=0)
+        self.settings = settings or ContainerSettings(fetcher_cache_bytes=0)
         self._changed = threading.Condition()
         #: (principal, URL, checksum) -> (descriptor, size in bytes), least recently used first
         self._entries: dict[Key, tuple[int, int]] = {}
@@ -63,7 +63,7 @@ class Downloads:
                 if key in self._entries:
                     self._entries[key] = self._entries.pop(key)
                     return _reopened(self._entries[key][0])
-            limit_bytes = min(self._settings.fetcher_cache_bytes, shutil.disk_usage(directory).total // DISK_SHARE)
+            limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(directory).total // DISK_SHARE)
             file = self._download(uri, directory, max_bytes, cancelled)
             if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:
@@ -97,7 +97,7 @@ class Downloads:
         order = {
             "url": uri.path,
             "max_bytes": max_bytes,
-            "stall_s": self._settings.fetcher_stall_timeout_ms / 1_000,
+            "stall_s": self.settings.fetcher_stall_timeout_ms / 1_000,
             "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
         }
         with tempfile.TemporaryFile(dir=directory) as file:

@@ -117,7 +117,7 @@ class HistoryPort:
         self._peers = {name: _Peer(name) for name in members if name != own} if len(members) > 1 else {}
         self._needed_peers = (len(self._peers) + 1) // 2
         self._make_database = make_database
-        self._retention = retention
+        self.retention = retention
         self._on_ended = on_ended
         self.store: HistoryStore | None = None
         """None until it is open."""
@@ -247,14 +247,14 @@ class HistoryPort:
 
     def _after_merge(self, store: HistoryStore) -> None:
         self._set_problem("")
-        if store.size_bytes > self._retention.max_bytes:
+        if store.size_bytes > self.retention.max_bytes:
             self._prune(store)
 
     def _prune(self, store: HistoryStore) -> None:
         """Delete rows in small transactions until the store is within its limits."""
         if self._is_pruning:
             return
-        now_us, (max_age_us, max_bytes) = self._outlet.now_us(), self._retention
+        now_us, (max_age_us, max_bytes) = self._outlet.now_us(), self.retention
         self._is_pruning, self._prune_at_us = True, now_us + PRUNE_US
 
         def pruned(rows: int | None) -> None:

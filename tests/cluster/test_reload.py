@@ -10,18 +10,19 @@ from tests.cluster.real_cluster import Cluster, until
 
 
 def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Cluster) -> None:
-    file = Path(bare.file("c.toml", "[master]\nmax_frameworks = 5\n"))
+    file = Path(bare.file("c.toml", "[master]\nmax_frameworks = 5\nmax_registry_version = 3\n"))
     options = ("--config", str(file), "--port", "0", "--work-dir", str(bare.directory / "w"), "--hostname", "h")
     process = bare.start("one", *options, "--isolation", "process")
     bare.masters = bare.ready("one")["address"]
 
     file.write_text(
-        'hostname = "other"\n[master]\nmax_frameworks = 1\nping_interval = "9s"\n[agent]\ngc_delay = "1s"\n'
+        'hostname = "other"\n[master]\nmax_frameworks = 1\nhistory_max_age_ms = 0\n[agent]\ngc_delay = "1s"\n'
     )
     assert {row["setting"]: (row["old"], row["new"], row["result"]) for row in bare.json("reload")} == {
         "master.max_frameworks": ("5", "1", "applied"),
         "agent.gc_delay_ms": ("604800000", "1000", "applied"),
-        "master.ping_interval_ms": ("5000", "9000", "needs restart"),
+        "master.max_registry_version": ("3", "0", "applied"),
+        "master.history_max_age_ms": ("34560000000", "0", "needs restart"),
         "hostname": ("h", "other", "overridden"),
     }
     bare.batch("first", shell="sleep 86400")
@@ -42,7 +43,13 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
     bare.ok("registry", "export", str(bare.directory / "saved.json"))  # a read must not change the registry
     lines = [(row["principal"], row["order"].split(), row["answer"].partition(":")[0]) for row in bare.json("audit")]
     assert [(who, words[0], sorted(words[2:]), answer) for who, words, answer in lines] == [
-        ("cluster", "ReloadSettings", ["agent.gc_delay_ms=1000", "master.max_frameworks=1"], "ok"),
+        (
+            "cluster",
+            "ReloadSettings",
+            ["agent.gc_delay_ms=1000", "master.max_frameworks=1", "master.max_registry_version=0"],
+            "ok",
+        ),
         ("cluster", "ReloadSettings", [], "invalid"),
         ("local", "ReloadSettings", ["agent.gc_delay_ms=604800000", "master.max_frameworks=9"], "ok"),
     ]
+    bare.ok("access", "set", "olga", "--rights", "view")  # needs version 4 of the registry

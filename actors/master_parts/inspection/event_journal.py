@@ -36,7 +36,6 @@ class EventJournal:
         self._cluster = cluster
         self._timers = timers
         self._count = 0
-        self._delay_us = cluster.settings.event_write_delay_ms * 1_000
         #: topic -> the time at which a whole burst of writes is allowed again
         self._rested_us = dict.fromkeys(EVENT_KINDS, 0)
         #: topic -> the position of the newest event that must not wait for that limit
@@ -44,6 +43,10 @@ class EventJournal:
         self._due_us: dict[str, int] = {}
         #: (framework, task, kind) of the events of earlier terms
         self._inherited: set[tuple[str, str, str]] = set()
+
+    @property
+    def _delay_us(self) -> int:
+        return self._cluster.settings.event_write_delay_ms * 1_000
 
     def inherit(self, topic: str, events: tuple[ClusterEvent, ...]) -> None:
         """Load the events that earlier leaders have written."""

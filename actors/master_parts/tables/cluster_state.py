@@ -408,6 +408,18 @@ class ClusterState:
             self.changes.note(ring[0].number if ring else task.number)
         ring.append(task)
 
+    def resize_rings(self) -> None:
+        """Apply changed limits on the ended frameworks and tasks that are remembered. The oldest are forgotten."""
+        while len(self.completed) > self.settings.max_completed_frameworks:
+            self.changes.note(("framework", self.completed.popleft().framework_id))
+        self.completed = deque(self.completed, self.settings.max_completed_frameworks)
+        limit = self.settings.max_completed_tasks_per_framework
+        for one in (*self.frameworks.values(), *self.completed):
+            while len(one.completed) > limit:
+                self.changes.note(one.completed.popleft().number)
+            if one.completed.maxlen != limit:
+                one.completed = deque(one.completed, limit)
+
     def reach(self, framework: FrameworkEntry, task_id: TaskId) -> TaskEntry | None:
         """Remove and return a task's unreachable entry, if any: the task is back with a new entry, or is forgotten."""
         task = framework.unreachable.pop(task_id, None)

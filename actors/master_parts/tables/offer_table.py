@@ -46,6 +46,13 @@ class OfferTable:
         self._of_agent: dict[AgentId, dict[OfferId, None]] = {}
         self._voided: dict[OfferId, str] = {}
 
+    def set_timeout(self, timeout_us: int) -> None:
+        """Change the timeout, also of the outstanding offers: they must expire in the order of their age."""
+        if later_us := timeout_us - self.timeout_us:
+            self.timeout_us = timeout_us
+            for offer, one in self._all.items():
+                self._all[offer] = Outstanding(one.offer, one.framework_id, one.expires_us + later_us)
+
     def __len__(self) -> int:
         return len(self._all)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+from mesos_actor.actors.actor import Context
 from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
 from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
@@ -38,3 +39,9 @@ class TermTables:
         """Reconciliation requests, which are answered in portions."""
         self.liveness = FailureDetector(settings.max_missed_pings)
         self.journal = EventJournal(term.number, self.cluster, self.timers)
+
+    def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
+        """Pass reloaded settings to the tables that have copied some."""
+        self.outstanding.set_timeout(settings.offer_timeout_ms * 1_000)
+        self.liveness.max_missed = settings.max_missed_pings
+        self.cluster.resize_rings()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.daemon.config import load_config, part_of
-from mesos_actor.apps.daemon.reload import RELOADED
+from mesos_actor.apps.daemon.reload import FIXED, RELOADED, changes
 
 ROOT = Path(__file__).resolve().parents[3]
 ROLES = {"master.toml": "master", "agent.toml": "agent", "one-host.toml": "both"}
@@ -30,10 +30,16 @@ def test_each_commented_setting_is_the_default_and_is_marked_rightly(tmp_path: P
         assert line.endswith("# reload") == (setting in RELOADED), line
 
 
-def test_the_page_on_settings_lists_what_a_reload_applies() -> None:
-    page = (ROOT / "docs" / "operations" / "configuration.md").read_text()
-    rows = re.findall(r"^\| (?:`\[(\w+)\]`|top) \|(.*)$", page, re.MULTILINE)
+def test_every_setting_of_the_tables_reloads_or_has_a_reason() -> None:
+    in_tables = {name for name in load_config({}, {}).values("both") if "." in name}
 
-    assert {
-        f"{table}.{name}".lstrip(".") for table, names in rows for name in re.findall(r"`(\w+)`", names)
-    } == RELOADED
+    assert sorted([*RELOADED, *FIXED]) == sorted([*in_tables, "log_level"])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "result"), [(0, 800, "needs restart"), (800, 0, "needs restart"), (8, 9, "applied")]
+)
+def test_a_reload_turns_no_part_on_or_off(old: int, new: int, result: str) -> None:
+    running, read = (load_config({"agent.oversubscription_permille": str(one)}, {}) for one in (old, new))
+
+    assert [one.result for one in changes(running, read, "both")] == [result]

@@ -89,6 +89,26 @@ def look_at_views(page: Page, axe: Path, directory: Path) -> list[str]:
     return failures
 
 
+def look_at_dialog(page: Page, directory: Path) -> list[str]:
+    """Save screenshots of the dialog that confirms a drain, and confirm it. Returns the faults of accessibility."""
+    failures = []
+    page.evaluate("location.hash = '#/hosts/lab-3'")
+    page.click("button:text('Drain')")
+    page.fill("#confirm [type=number]", "600")
+    page.fill("#confirm [type=text]", "stale mount")
+    for (size, (width, height)), theme in itertools.product(SIZES.items(), ("light", "dark")):
+        page.set_viewport_size({"width": width, "height": height})
+        page.emulate_media(color_scheme="dark" if theme == "dark" else "light")
+        page.wait_for_timeout(300)
+        page.screenshot(path=directory / f"action-{size}-{theme}.png")
+        violations = page.evaluate("axe.run('#confirm').then(result => result.violations)")
+        failures += [f"action-{size}-{theme}.png: {one['id']} at {one['nodes'][0]['target']}" for one in violations]
+    page.keyboard.press("Enter")
+    page.wait_for_selector("button:text('Uncordon')")
+    page.screenshot(path=directory / "action-done.png")
+    return failures
+
+
 def main() -> None:
     axe, directory = map(Path, sys.argv[1:])
     directory.mkdir(parents=True, exist_ok=True)
@@ -101,6 +121,7 @@ def main() -> None:
         page.goto(address)
         failures += answer_questions(page)
         failures += look_at_views(page, axe, directory)
+        failures += look_at_dialog(page, directory)
     print(*failures, f"{len(failures)} failures; the screenshots are in {directory}", sep="\n")
     sys.exit(bool(failures))
 

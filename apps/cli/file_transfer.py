@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
-from mesos_actor.apps.cli.output import Row, dropped_text, note, printable, size, truncated_text
+from mesos_actor.apps.cli.output import dropped_text, note, printable, size, truncated_text
 from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.protocol.ids import is_sidecar
-from mesos_actor.runtime.client import Client, blocking, find_task, new_id
+from mesos_actor.runtime.client import Client, Row, blocking, find_task, new_id
 from mesos_actor.runtime.progress import activity
 from mesos_actor.runtime.sandbox_client import SandboxClient
 

@@ -218,8 +218,8 @@ def why(
     if field := {"framework": "framework_id", "host": "agent_id"}.get(rows[0]["kind"]):
         with contextlib.suppress(InvalidInput):  # a master of an earlier release has no such query
             problems = ask(masters, key_dir, insecure, timeout, "problems", {field: rows[0][field]})
-    named = ask(masters, key_dir, insecure, timeout, "frameworks", {}) if field == "agent_id" else rows[:1]
-    names = {row["framework_id"]: row["name"] for row in named if field}
+    known = ask(masters, key_dir, insecure, timeout, "frameworks", {}) if field == "agent_id" else rows[:1]
+    names = {row["framework_id"]: row["name"] for row in known if field}
     print_answer(rows, problems, names, in_full)
 
 

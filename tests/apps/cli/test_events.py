@@ -48,7 +48,8 @@ def test_only_a_terminal_gets_a_long_run_of_events_summed_up() -> None:
 
 
 def test_why_counts_many_hosts_by_reason_and_shows_the_closest(capsys: pytest.CaptureFixture[str]) -> None:
-    host = {"kind": "agent", "agent_id": "S", "role": "*", "text": "no", "reason": "too-small", "holders": [{}]}
+    host: dict[str, object] = {"kind": "agent", "holders": [{}]}
+    host |= {"agent_id": "S", "role": "*", "text": "no", "reason": "too-small"}
     rows: list[dict[str, object]] = [
         {"kind": "framework", "framework_id": "F", "name": "web", "state": "active", "text": "It waits"},
         *({**host, "hostname": f"far{number}", "reason": "constraint"} for number in range(30)),

@@ -108,12 +108,13 @@ def test_services_that_start_together_wait_briefly_for_each_others_agents(constr
 def test_a_task_for_one_host_is_offered_only_that_host(monkeypatch: pytest.MonkeyPatch, can_check: bool) -> None:
     if not can_check:
         monkeypatch.setattr(drf_allocator, "WORK_PER_BATCH", 0)
-    sim, offered = cluster(agents=12), set[str]()
+    sim, sent = cluster(agents=12), list[Any]()
     spec = SERVICE | {"instances": 1, "constraints": ["hostname==host7"], "command": ["sleep", "2"], "backoff": "1s"}
     sim.add_framework(lambda: Service(service_spec(spec)))
     sim.run(1.5)  # a new framework gets offers before it has declared its demand
-    sim.world.listen(Offers, lambda _host, message: offered.update(one.hostname for one in message.offers))
+    sim.world.listen(Offers, lambda _host, message: sent.append(message))
     sim.run(15)
+    offered = {one.hostname for message in sent for one in message.offers}
 
     assert "host7" in offered and (len(offered) == 1) == can_check
 

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from mesos_actor.actors.user_actors.frames import ActorInfo
     from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
     from mesos_actor.apps.commands.client import Commands
+    from mesos_actor.apps.commands.detached import DetachedJobs
     from mesos_actor.apps.commands.job import Job
     from mesos_actor.apps.user_actors.cluster import Cluster
     from mesos_actor.apps.user_actors.in_process import InProcessCluster
@@ -86,6 +87,7 @@ _HOMES = {
     "AgentId": "mesos_actor.protocol.ids",
     "WorkerLost": "mesos_actor.apps.callables.executor",
     "ClusterExecutor": "mesos_actor.apps.callables.executor",
+    "DetachedJobs": "mesos_actor.apps.commands.detached",
     "Commands": "mesos_actor.apps.commands.client",
     "Job": "mesos_actor.apps.commands.job",
     "JobFailed": "mesos_actor.actors.commands.results",
@@ -186,6 +188,7 @@ __all__ = [
     "ContainerSpec",
     "DeadLetter",
     "Demand",
+    "DetachedJobs",
     "Discovery",
     "Executor",
     "ExecutorActor",

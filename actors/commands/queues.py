@@ -1,7 +1,8 @@
 """The waiting jobs, in one queue for each size and placement, and their assignment to offers.
 
 A queue is a `Group` of the batch scheduler, so jobs are placed by the same rules as a batch's instances. The queue with
-the oldest job chooses first. A job that does not fit does not hold back smaller ones.
+the oldest job chooses first. A job that does not fit does not hold back smaller ones. A gang has its own queue, and
+goes before all single jobs, because the master takes a role's demand either as one gang or as single tasks.
 """
 
 from __future__ import annotations
@@ -19,8 +20,9 @@ from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 
-Rules = tuple[tuple[Constraint, ...], str]
-"""Constraints and strategy. Relations such as `hostname:UNIQUE` hold among the jobs with equal rules."""
+Rules = tuple[tuple[Constraint, ...], str, str]
+"""Constraints, strategy, and the id of a gang's first job. Relations such as `hostname:UNIQUE` hold among the jobs with
+equal rules."""
 Kind = tuple[Resources, int, Rules]
 """Resources, number of ports and rules."""
 
@@ -44,11 +46,11 @@ class Queues:
 
     def admit(self, run: JobRun) -> None:
         """Queue a new job."""
-        rules = (run.spec.parsed_constraints("job"), run.spec.placement)
+        rules = (run.spec.parsed_constraints("job"), run.spec.placement, run.gang[0].job_id if run.gang else "")
         self._kinds[run.number] = (run.spec.resources("job"), run.spec.ports, rules)
         self._jobs_by_rules[rules] += 1
         if rules not in self._placements:
-            self._placements[rules] = Placement(*rules)
+            self._placements[rules] = Placement(*rules[:2])
         self._group(run).ready.append(run.number)
         self._waiting[run.number] = run
 
@@ -71,7 +73,7 @@ class Queues:
     def _group(self, run: JobRun) -> Group:
         kind = self._kinds[run.number]
         if kind not in self._groups:
-            spec = TaskSpec(name="job", ports=run.spec.ports, placement=run.spec.placement)
+            spec = TaskSpec(name="job", ports=run.spec.ports, placement=run.spec.placement, gang=bool(run.gang))
             group = self._groups[kind] = Group(spec)
             group.resources, group.constraints, group.placement = kind[0], kind[2][0], self._placements[kind[2]]
         return self._groups[kind]
@@ -84,15 +86,22 @@ class Queues:
             del self._groups[kind]
 
     def fronts(self) -> list[tuple[JobRun, Group]]:
-        """The first job of each queue with that queue, oldest first."""
+        """The first job of each queue with that queue, oldest first. While a whole gang waits, only the oldest such."""
         groups = sorted(self._groups.values(), key=lambda group: group.ready[0])
-        return [(self._waiting[group.ready[0]], group) for group in groups]
+        fronts = [(self._waiting[group.ready[0]], group) for group in groups]
+        gangs = [(run, group) for run, group in fronts if len(group.ready) == len(run.gang)]
+        return gangs[:1] or [(run, group) for run, group in fronts if not run.gang]
+
+    def has_gang(self) -> bool:
+        """Whether the next `assign` is for a gang."""
+        return any(run.gang for run, _ in self.fronts())
 
     def assign(self, offers: Sequence[Offer]) -> Iterator[tuple[int, JobRun, Resources]]:
         """Remove the jobs that fit from their queues. Yields the index of the offer, the job and its resources."""
         free = [offer.resources for offer in offers]
-        for _, group in self.fronts():
-            for at, count in enumerate(group.distribute(offers, free)):
+        for first, group in self.fronts():
+            counts = group.distribute_gang(offers) if first.gang else group.distribute(offers, free)
+            for at, count in enumerate(counts):
                 bundles, free[at] = group.fill(free[at], count)
                 for bundle in bundles:
                     run = self._waiting[group.ready[0]]
@@ -104,8 +113,12 @@ class Queues:
         """Why a waiting job cannot use the offer; empty if it is only too small."""
         return next(filter(None, (group.refusal(offer) for group in self._groups.values())), "")
 
+    def gang_refusal(self, offer: Offer) -> str:
+        """Why no job of the first gang can use the offer; empty if one can."""
+        return self.fronts()[0][1].gang_refusal(offer)
+
     def demands(self, role: Role) -> list[Demand]:
         """The demand to declare. With more kinds than the master considers it is empty, which asks for all offers."""
-        if len(self._groups) > MAX_SHAPES_PER_ROLE:
+        if len(fronts := self.fronts()) > MAX_SHAPES_PER_ROLE:
             return []
-        return with_constraints((group.demand(role), group.constraints) for _, group in self.fronts())
+        return with_constraints((group.demand(role), group.constraints) for _, group in fronts)

@@ -7,7 +7,7 @@ import enum
 import msgspec
 
 from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
 from mesos_actor.protocol.messages.values import Statistics
 from mesos_actor.protocol.task_state import Reason
 
@@ -50,6 +50,8 @@ class JobLocation(msgspec.Struct, frozen=True):
     agent_id: AgentId
     task_id: TaskId
     """The attempt's id for `mesos-actor logs`, `why` and `exec`."""
+    framework_id: FrameworkId
+    """The framework of its `Commands`."""
 
 
 class JobResult(msgspec.Struct, frozen=True):

@@ -56,6 +56,8 @@ class JobRun:
     """Valid, and with one instance. Its `retries` is how often the command may run again."""
     listener: JobListener
     streams_output: bool = False
+    gang: tuple[JobRun, ...] = field(default=(), repr=False)
+    """All jobs of its gang, itself included, with equal resources and rules; empty for a single job."""
     number: int = 0
     """Its place in the order of submission."""
     attempt: Attempt | None = None

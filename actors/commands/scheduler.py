@@ -32,6 +32,8 @@ from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 
+HOST_IP = "MESOS_ACTOR_HOST_IP"
+"""The variable that tells a job with ports at which address they are expected: `JobLocation.ip`."""
 DETAILS_WAIT_S = 30.0
 """How long to wait for the agent's update, which has the exit status, after the master has reported a task's end."""
 CLOSE_WAIT_S = 10.0
@@ -72,7 +74,12 @@ class Close(NamedTuple):
     kill: bool
 
 
-Request = JobRun | Kill | Signal | Read | Close
+class Detach(NamedTuple):
+    """Stop at once, and leave the launched jobs running for the failover timeout."""
+
+
+Request = JobRun | Kill | Signal | Read | Close | Detach
+"""A job of a gang stands for all its jobs."""
 
 
 class CommandScheduler(Framework):
@@ -84,6 +91,8 @@ class CommandScheduler(Framework):
         self.jobs: dict[int, JobRun] = {}
         #: Counts the subscriptions. Each makes the offers of the earlier ones invalid.
         self.session = 0
+        #: Called with the framework's id at each registration.
+        self.tell_id: Callable[[FrameworkId], object] = lambda _framework_id: None
         self._queues = Queues()
         self._reads = Reads(self)
         self._waits = Waits(self, self._queues, tell)
@@ -101,7 +110,8 @@ class CommandScheduler(Framework):
         self._requests += 1
         match value:
             case JobRun():
-                self._submit(value)
+                for run in value.gang or (value,):
+                    self._submit(run)
             case Kill():
                 self._kill(*value)
             case Signal():
@@ -110,10 +120,12 @@ class CommandScheduler(Framework):
                 self._reads.read(*value)
             case Close():
                 self._close(value.kill)
+            case Detach():
+                self._detach()
         self._stop_if_idle()
 
     def _submit(self, run: JobRun) -> None:
-        run.number = self._requests
+        run.number = self._requests = self._requests + 1
         self.jobs[run.number] = run
         self._queues.admit(run)
         self._ask_for_offers()
@@ -129,6 +141,7 @@ class CommandScheduler(Framework):
         if run in self._queues:
             self._conclude(run, JobResult(JobState.KILLED, "Killed while it waited for resources"))
             self.set_timer(_DEMAND, 0)
+            self._keep_gang_whole(run)
         elif run.attempt is not None:
             self.kill(run.attempt.location.task_id, run.attempt.location.agent_id, grace_s)
 
@@ -157,6 +170,13 @@ class CommandScheduler(Framework):
                 if not run.killed:
                     self._kill(run, None)
 
+    def _detach(self) -> None:
+        for run in list(self.jobs.values()):
+            if run in self._queues:
+                self._kill(run, None)
+        self.abandon("Commands was detached while the job ran")
+        self.stop(failover=bool(self._launched))
+
     def _stop_if_idle(self) -> None:
         if self._closing and not self.jobs:
             self.abandon("Commands is closed")
@@ -178,6 +198,7 @@ class CommandScheduler(Framework):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.session += 1
+        self.tell_id(framework_id)
         self._ask_for_offers()
 
     def on_error(self, reason: str, text: str) -> None:
@@ -199,11 +220,14 @@ class CommandScheduler(Framework):
         self._needs_revive = False
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
+        if self._queues.has_gang():
+            self._launch_gang(offers)
+            return
         tasks: list[list[Task]] = [[] for _ in offers]
         room_bytes = [MAX_TASKS_BYTES for _ in offers]
         left_over: list[JobRun] = []
         for at, run, resources in self._queues.assign(offers):
-            task, location = _task_of(run, offers[at], resources)
+            task, location = _task_of(run, offers[at], resources, self.framework_id)
             room_bytes[at] -= task_bytes(task)
             if room_bytes[at] < 0 or len(tasks[at]) >= MAX_TASKS_PER_ACCEPT:
                 left_over.append(run)
@@ -219,6 +243,20 @@ class CommandScheduler(Framework):
                 self.decline(offer, why=self._queues.refusal(offer))
         if any(tasks):
             self._declare()  # the master can only guess which kinds of jobs were launched
+
+    def _launch_gang(self, offers: Sequence[Offer]) -> None:
+        tasks: dict[int, list[Task]] = {}
+        for at, run, resources in self._queues.assign(offers):
+            task, location = _task_of(run, offers[at], resources, self.framework_id)
+            tasks.setdefault(at, []).append(task)
+            self._launch(run, location)
+        if tasks:
+            self.accept_gang((offers[at], some) for at, some in tasks.items())
+            self._ask_for_offers()  # the jobs behind it may fit what was declined for the gang
+        for at, offer in enumerate(offers):
+            if at not in tasks:
+                why = "" if tasks else self._queues.gang_refusal(offer)
+                self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
 
     def _launch(self, run: JobRun, location: JobLocation) -> None:
         attempt = Attempt(location, self.session)
@@ -284,6 +322,21 @@ class CommandScheduler(Framework):
             self._reads.wake(run)
         else:
             self._conclude(run, result)
+        self._keep_gang_whole(run)
+
+    def _keep_gang_whole(self, run: JobRun) -> None:
+        """Once a job of the gang has ended, none may start. Unless it has finished, the running ones are killed."""
+        ended = [one for one in run.gang if one.result is not None]
+        failed = next((one for one in ended if one.result is not None and not one.result.ok), None)
+        for other in run.gang if ended else ():
+            if other in self._queues:
+                why = f"Not started, because {(failed or ended[0]).job_id} of its gang has ended"
+                self._conclude(other, JobResult(JobState.KILLED, why))
+                self.set_timer(_DEMAND, 0)
+                failed = failed or other
+        for other in run.gang if failed else ():
+            if not other.killed:
+                self._kill(other, None)
 
     def _conclude(self, run: JobRun, result: JobResult) -> None:
         run.result = replace(result, attempts=run.attempts)
@@ -339,10 +392,13 @@ class CommandScheduler(Framework):
         self._stop_if_idle()
 
 
-def _task_of(run: JobRun, offer: Offer, resources: Resources) -> tuple[Task, JobLocation]:
+def _task_of(run: JobRun, offer: Offer, resources: Resources, framework_id: FrameworkId) -> tuple[Task, JobLocation]:
     """The task of a job's next launch, and where it will run."""
     spec = run.spec
     command, ports = spec.port_command(spec.to_command(), resources)
+    ip = host_of(offer.agent_address)
+    if ports:
+        command = replace(command, env={**command.env, HOST_IP: ip})
     task = Task(
         task_id=TaskId(f"{run.job_id}.{run.launches}" if run.launches else run.job_id),
         name=spec.name,
@@ -352,4 +408,4 @@ def _task_of(run: JobRun, offer: Offer, resources: Resources) -> tuple[Task, Job
         max_completion_ms=duration_ms(spec.time_limit, "job"),
         limits=spec.task_limits("job"),
     )
-    return task, JobLocation(offer.hostname, host_of(offer.agent_address), ports, offer.agent_id, task.task_id)
+    return task, JobLocation(offer.hostname, ip, ports, offer.agent_id, task.task_id, framework_id)

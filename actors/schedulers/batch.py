@@ -120,8 +120,7 @@ class Batch(Framework):
         shares = self.state.gang_shares(offers)
         if shares is None:
             for offer in offers:
-                # Only an agent that cannot take an instance is filtered, so that the next search leaves it out.
-                why = group.refusal(offer) or ("" if group.fill(offer.resources, 1)[0] else "an instance does not fit")
+                why = group.gang_refusal(offer)
                 self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
             return
         parts = [(offer, self.state.place(offer, share)) for offer, share in zip(offers, shares, strict=True)]

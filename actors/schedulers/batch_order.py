@@ -147,6 +147,19 @@ class Group:
         self.placement.choose([offers[at] for at in order], waiting, take)
         return counts
 
+    def distribute_gang(self, offers: Sequence[Offer]) -> list[int]:
+        """Like `distribute`, for all waiting instances; empty if the offers do not hold them all."""
+        last = {offer.agent_id: offer for offer in offers}  # a gang takes one offer of each agent
+        counts = self.distribute(
+            offers, [one.resources if last[one.agent_id] is one else Resources() for one in offers]
+        )
+        return counts if sum(counts) >= self.launchable() else []
+
+    def gang_refusal(self, offer: Offer) -> str:
+        """Why no instance can use the offer; empty if one can. Only such an offer may be filtered when a gang declines
+        it, so that the master's next search leaves out that agent and no other."""
+        return self.refusal(offer) or ("" if self.fill(offer.resources, 1)[0] else "an instance does not fit")
+
     def demand(self, role: Role) -> Demand:
         """The demand of the instances that could be launched now."""
         if self.spec.gang:

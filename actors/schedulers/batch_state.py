@@ -184,11 +184,7 @@ class BatchState(BatchOrder):
     def gang_shares(self, offers: Sequence[Offer]) -> list[dict[str, int]] | None:
         """Like `shares`, for the whole of the waiting gang and nothing else; None if the offers do not hold it."""
         group = self.groups[self.waiting()[0]]
-        last = {offer.agent_id: offer for offer in offers}  # a gang takes one offer of each agent
-        counts = group.distribute(
-            offers, [one.resources if last[one.agent_id] is one else Resources() for one in offers]
-        )
-        if sum(counts) < group.launchable():
+        if not (counts := group.distribute_gang(offers)):
             return None
         return [dict.fromkeys(self.groups, 0) | {group.spec.name: count} for count in counts]
 

@@ -7,6 +7,7 @@ import itertools
 import os
 import secrets as random_tokens
 from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
 from typing import Any, Self, cast
@@ -14,7 +15,7 @@ from typing import Any, Self, cast
 import msgspec
 
 from mesos_actor.actors.commands.scheduler import CommandScheduler
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, encoded
+from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, encoded, task_bytes
 from mesos_actor.actors.schedulers.specs import TaskSpec
 from mesos_actor.apps.commands.job import Job, Listener, OnOutput
 from mesos_actor.apps.commands.scheduler_thread import SchedulerThread
@@ -28,6 +29,8 @@ from mesos_actor.runtime.session import run
 
 MAX_NAME_CHARS = 64
 """A job's name is cut to this length."""
+MAX_GANG_BYTES = MAX_TASKS_BYTES // 2
+"""Limit on the commands and files of a gang, which is launched by one message."""
 
 
 class Commands:
@@ -87,6 +90,7 @@ class Commands:
         kill_grace_s: float = 3,
         retries: int = 0,
         on_output: OnOutput | None = None,
+        _hold: bool = False,
     ) -> Job:
         """Queue a command and return its job at once. A list is the argument vector; a string runs through /bin/sh -c.
 
@@ -126,8 +130,34 @@ class Commands:
         }
         spec = _checked(fields)
         job = Job(f"{spec.name}-{self._token}.{next(self._numbers)}", spec, self._thread, on_output)
-        self._thread.submit(job._run)
+        if not _hold:
+            self._thread.submit(job._run)
         return job
+
+    def start_gang(self, commands: Sequence[str | Sequence[str]], **options: Any) -> list[Job]:
+        """Queue one job for each command, to start together or not at all. Each gets `options`, as for `start`.
+
+        If a job does not run after five minutes, or ends in another state than FINISHED, the others are killed. A gang
+        is not retried, and other jobs of this `Commands` wait while it does. Raises like `start`, and queues nothing.
+        """
+        if isinstance(commands, str) or not commands:
+            raise InvalidInput(f"commands: {commands!r} is not a list of commands; give at least one, in a list")
+        if options.get("retries"):
+            raise InvalidInput("retries: a gang is not retried; leave it out, and start a new gang after a failure")
+        jobs = [self.start(command, _hold=True, **options) for command in commands]
+        gang = tuple(job._run for job in jobs)
+        msgspec.structs.replace(gang[0].spec, gang=True, instances=len(gang)).check("start_gang")
+        if sum(task_bytes(_sample_task(run.spec)) for run in gang) > MAX_GANG_BYTES:
+            raise InvalidInput(f"start_gang: the jobs exceed {MAX_GANG_BYTES} bytes; give their files as uris")
+        for member in gang:
+            member.gang = gang
+        self._thread.submit(gang[0])
+        return jobs
+
+    @property
+    def framework_id(self) -> Future[FrameworkId]:
+        """The framework's id, once a master has answered. The future raises LocalError if this ends before that."""
+        return self._thread.framework_id
 
     @property
     def jobs(self) -> list[Job]:
@@ -145,6 +175,12 @@ class Commands:
         self._thread.close(kill)
         if wait:
             self._thread.join()
+
+    def detach(self) -> None:
+        """Leave the cluster, and let the launched jobs run on for at most `failover_timeout_s`. `DetachedJobs` can
+        follow them, also in another program. Here they become LOST, and pending jobs KILLED. Blocks briefly."""
+        self._thread.detach()
+        self._thread.join()
 
     def __enter__(self) -> Self:
         return self
@@ -171,13 +207,16 @@ def _duration(seconds: float) -> str:
     return f"{max(seconds, 0.001) if seconds > 0 else seconds:.3f}"
 
 
+def _sample_task(spec: TaskSpec) -> Task:
+    return Task(TaskId(spec.name), spec.resources("start"), spec.sample_command(), limits=spec.task_limits("start"))
+
+
 def _checked(fields: dict[str, Any]) -> TaskSpec:
     """The spec with these fields. Raises InvalidInput for all that would fail later, in the scheduler's thread."""
     try:
         spec = msgspec.convert(fields, TaskSpec)
         spec.check("start")
-        task = Task(TaskId(spec.name), spec.resources("start"), spec.sample_command(), limits=spec.task_limits("start"))
-        encoded("start", Accept(FrameworkId(""), (), (Launch((task,)),)), MAX_TASKS_BYTES)
+        encoded("start", Accept(FrameworkId(""), (), (Launch((_sample_task(spec),)),)), MAX_TASKS_BYTES)
     except msgspec.ValidationError as error:
         raise InvalidInput(f"start: {error}; correct that argument") from None
     except LocalError as error:

@@ -15,8 +15,9 @@ from typing import TypeVar
 
 from mesos_actor.actors.commands.results import JobResult, JobState
 from mesos_actor.actors.commands.runs import JobRun
-from mesos_actor.actors.commands.scheduler import Close, CommandScheduler, Request
+from mesos_actor.actors.commands.scheduler import Close, CommandScheduler, Detach, Request
 from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.runtime.logs import Log
 
 MAX_JOBS = 100_000
@@ -39,7 +40,10 @@ class SchedulerThread:
         self.log = log
         #: Completed when the run is over and all requests are answered.
         self.ended: Future[None] = promise()
+        #: Completed at the first registration, or with LocalError if the run ends before it.
+        self.framework_id: Future[FrameworkId] = promise()
         self._scheduler = scheduler
+        scheduler.tell_id = self._registered
         scheduler._extra_posted = 2 * MAX_JOBS  # each job may be submitted and killed
         self._pid = os.getpid()
         #: Reentrant, because signal handlers and finalizers may make requests.
@@ -65,18 +69,20 @@ class SchedulerThread:
             return list(self._jobs)
 
     def submit(self, run: JobRun) -> None:
-        """Raises LocalError after `close`, after the scheduler's failure, and at MAX_JOBS."""
+        """Submit a job, with its whole gang. Raises LocalError after `close`, after a failure, and at MAX_JOBS."""
         self._check_process()
         with self._lock:
             if self.closed:
                 raise LocalError(f"start: {self._over or 'Commands is closed'}; make a new Commands")
             if len(self._jobs) >= MAX_JOBS:
                 raise LocalError(f"start: {MAX_JOBS} jobs are unfinished; wait for some of them")
-            self._jobs[run] = None
+            runs = run.gang or (run,)
+            self._jobs.update(dict.fromkeys(runs))
             try:
                 self.post(run)
             except LocalError:
-                del self._jobs[run]
+                for one in runs:
+                    del self._jobs[one]
                 raise
 
     def forget(self, run: JobRun) -> None:
@@ -120,6 +126,13 @@ class SchedulerThread:
             self._closed = True
             self.post(Close(kill))
 
+    def detach(self) -> None:
+        """Refuse new jobs, and end the run without ending the launched ones."""
+        self._check_process()
+        with self._lock:
+            self._closed = True
+            self.post(Detach())
+
     def join(self) -> None:
         """Wait for the end of the run, unless the caller is a callback in the scheduler's thread."""
         if threading.current_thread() is not self._thread:
@@ -137,6 +150,11 @@ class SchedulerThread:
             yield
         except BaseException as error:  # noqa: BLE001 - Future logs a callback's Exception, but not its SystemExit
             self.log.event("error", "job_callback_failed", {"error": repr(error)})
+
+    def _registered(self, framework_id: FrameworkId) -> None:
+        if not self.framework_id.done():
+            with self.calling_user():
+                self.framework_id.set_result(framework_id)
 
     def _check_process(self) -> None:
         if os.getpid() != self._pid:
@@ -156,6 +174,9 @@ class SchedulerThread:
             job.listener.on_done(JobResult(JobState.LOST, why))
         for answer in list(self._asked.values()):
             answer(why)
+        if not self.framework_id.done():
+            with self.calling_user():
+                self.framework_id.set_exception(LocalError(why))
         atexit.unregister(self._at_exit)
         self.ended.set_result(None)
 

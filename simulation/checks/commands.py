@@ -5,6 +5,7 @@ from __future__ import annotations
 from mesos_actor.actors.commands.runs import JobRun
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
 from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.command_user import JOB, CommandUser, JobRecord
@@ -37,6 +38,35 @@ class NoCommandTwice(ClusterInvariant):
                     self.fail(f"{job_id} was started {len(started)} times, and has {run.spec.retries} retries")
 
 
+class JobsOfAGangGoTogether(ClusterInvariant):
+    """The jobs of a gang are launched by one message, which the master carries out for all of them or for none."""
+
+    name = "jobs-of-a-gang-go-together"
+    looks_at = (Accept,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        sim.world.listen(Accept, self._sent)
+        sim.world.listen(AcceptGang, self._sent)
+        #: Found while the framework sends, where an exception would count as its own.
+        self._fault = ""
+
+    def look(self, event: Event) -> None:
+        if self._fault:
+            self.fail(self._fault)
+
+    def _sent(self, _host: str, message: object) -> None:
+        assert isinstance(message, Accept | AcceptGang)
+        accepts, is_atomic = (message.accepts, True) if isinstance(message, AcceptGang) else ((message,), False)
+        tasks = [task for accept in accepts for launch in accept.operations for task in launch.tasks]
+        launched = {task.command.env.get(JOB) for task in tasks if task.command is not None} - {None}
+        for mine in self.sim.frameworks if launched else ():
+            for run in mine.framework.records if isinstance(mine.framework, CommandUser) else ():
+                gang = {member.job_id for member in run.gang}
+                if gang & launched and not (is_atomic and gang == launched):
+                    self._fault = f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}"
+
+
 class EveryJobEnds(ClusterInvariant):
     """A job gets one result, as its last news, before its scheduler stops; `settle` waits for that stop. A finished
     job's output has arrived by then, or its loss was reported."""
@@ -61,4 +91,4 @@ class EveryJobEnds(ClusterInvariant):
                 self.fail(f"{run.job_id} wrote {written!r}, and was done after {record.output['stdout']!r}")
 
 
-COMMANDS: tuple[type[ClusterInvariant], ...] = (NoCommandTwice, EveryJobEnds)
+COMMANDS: tuple[type[ClusterInvariant], ...] = (NoCommandTwice, JobsOfAGangGoTogether, EveryJobEnds)

@@ -15,6 +15,7 @@ JOB = "JOB"
 NEXT = "next"
 COMMANDS = (("sleep", "0.2"), ("sleep", "3"), ("sleep", "8"), ("false",), ("echo", "words"), ("no-such-program",))
 SIGCONT = 18
+GANG_SHARE = 0.15
 
 
 class JobRecord:
@@ -60,19 +61,34 @@ class CommandUser(CommandScheduler):
 
     def submit(self, *command: str, streams_output: bool = False, **fields: Any) -> JobRun:
         """Post a job with these fields of TaskSpec."""
+        run = self._job(command, streams_output, fields)
+        self.post(run)
+        return run
+
+    def submit_gang(self, *commands: tuple[str, ...], **fields: Any) -> tuple[JobRun, ...]:
+        """Post a gang whose jobs have these fields of TaskSpec."""
+        gang = tuple(self._job(command, False, fields) for command in commands)
+        for run in gang:
+            run.gang = gang
+        self.post(gang[0])
+        return gang
+
+    def _job(self, command: tuple[str, ...], streams_output: bool, fields: dict[str, Any]) -> JobRun:
         job_id, record = f"job-{self._token}.{len(self.records)}", JobRecord()
         spec = TaskSpec(name="job", command=command, env={JOB: job_id}, **{"mem": 32, **fields})
         run = JobRun(job_id, spec, record, streams_output)
         self.records[run] = record
-        self.post(run)
         return run
 
     def on_timer(self, name: str) -> None:
         rng = self.rng
         if name != NEXT:
             super().on_timer(name)
-        elif len(self.records) == self._count:
+        elif self._count is None or len(self.records) >= self._count:
             self.post(Close(kill=False))
+        elif rng.random() < GANG_SHARE:
+            self.submit_gang(rng.choice(COMMANDS), rng.choice(COMMANDS), cpus=0.5)
+            self.set_timer(NEXT, rng.uniform(0, 2))
         else:
             fields = {"cpus": rng.choice((0.5, 1)), "retries": rng.choice((0, 0, 0, 2))}
             self.submit(*rng.choice(COMMANDS), streams_output=rng.random() < 0.5, **fields)

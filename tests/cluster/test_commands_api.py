@@ -7,10 +7,11 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from mesos_actor import Commands, JobFailed, JobState, LocalError, Unavailable
+from mesos_actor import Commands, InvalidInput, JobFailed, JobState, LocalError, Unavailable
 from mesos_actor.testing import LocalCluster
 
 EXAMPLES = re.findall(r"```python\n(.*?)```", (Path(__file__).parents[2] / "docs/commands.md").read_text(), re.DOTALL)
@@ -27,11 +28,28 @@ def test_commands_on_a_real_cluster(two_agents: LocalCluster, monkeypatch: pytes
     """(One test, so that parallel workers do not each start a cluster.)"""
     monkeypatch.setenv("MESOS_ACTOR_MASTERS", two_agents.masters)
     monkeypatch.setenv("MESOS_ACTOR_KEY_DIR", str(two_agents.key_dir))
-    assert len(EXAMPLES) == 3
+    assert len(EXAMPLES) == 4
     for example in EXAMPLES:
         exec(example, {})  # noqa: S102
+    _a_wrong_gang_queues_nothing()
     _callbacks_cannot_break_the_scheduler()
     _the_exit_of_the_interpreter_kills_the_jobs()
+
+
+def _a_wrong_gang_queues_nothing() -> None:
+    large = {"data": bytes(3_000_000)}
+    wrong: list[tuple[str | list[str], dict[str, Any], str]] = [
+        ("true", {}, "not a list"),
+        (["true", ""], {}, "command"),
+        (["true"], {"retries": 1}, "not retried"),
+        (["true"], {"constraints": ["rack:UNIQUE"]}, "only relation"),
+        (["true"] * 9, {"files": large}, "exceed"),
+    ]
+    with Commands() as commands:
+        for gang, options, text in wrong:
+            with pytest.raises(InvalidInput, match=text):
+                commands.start_gang(gang, **options)
+        assert not commands.jobs
 
 
 def _callbacks_cannot_break_the_scheduler() -> None:

@@ -10,6 +10,7 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 from __future__ import annotations
 
 from mesos_actor.actors.access.agent_access import ACCESS_KEY, AgentAccess
+from mesos_actor.actors.access.exec_audit import ExecAudit
 from mesos_actor.actors.accounting.accountant import Accountant
 from mesos_actor.actors.actor import Actor, Context, anybody, handles
 from mesos_actor.actors.agent_parts.checks import Checks
@@ -80,6 +81,7 @@ PARTS = (
     ClientRequests,
     DiskPressure,
     ExecSessions,
+    ExecAudit,
     Checks,
     ShutdownDelays,
     AgentAccess,
@@ -121,6 +123,7 @@ class Agent(Actor):
                 self,
                 *parts,
                 self.checks,
+                self.sessions.audit,
                 self.tasks.delays,
                 self.access,
                 self.resources,

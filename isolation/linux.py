@@ -22,6 +22,7 @@ from mesos_actor.isolation.devices.isolator import DevicesIsolator
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.launcher.client import IDLE_S
 from mesos_actor.isolation.network.isolator import NetworkIsolator
+from mesos_actor.isolation.network.port_filter import PortsIsolator
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
 from mesos_actor.isolation.pipeline.isolator import Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
@@ -58,7 +59,7 @@ class LinuxContainerizer(ProcessContainerizer):
 
 
 def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
-    """The agent's isolators, in preparation order. Only a root agent has a bridge and filters devices
+    """The agent's isolators, in preparation order. Only a root agent has a bridge, and filters ports and devices
     (devices/filter.py). The kernel denies filtering to other users, whose containers cannot create devices in their
     user namespace."""
     settings = config.settings
@@ -72,6 +73,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
     joined = None
     if os.geteuid() == 0:
         isolators.append(DevicesIsolator(lambda one: tree.of(one).directory, work_dir / "gpus", gpus=discover()))
+        isolators.append(PortsIsolator(lambda one: tree.of(one).directory))
         network = NetworkIsolator(work_dir, name[-_DIGEST_CHARACTERS:], config.container_subnet)
         isolators.append(network)
         joined = network.joined

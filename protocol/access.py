@@ -11,7 +11,7 @@ Holders of the cluster's key may do everything. docs/teams.md describes the tabl
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -115,6 +115,11 @@ class Access:
         """Whether `principal` may see a framework, and its tasks, offers, labels, events and usage."""
         return self.sees_all(principal) or self._is_in_team(principal, framework)
 
+    def share_names(self, one: FrameworkInfo, other: FrameworkInfo) -> bool:
+        """Whether two jobs need different names: the owner of one sees the other, or their qualified names are one."""
+        is_seen = self.may_see(one.principal, other) or self.may_see(other.principal, one)
+        return is_seen or qualified_name("", one.roles) == qualified_name("", other.roles)
+
     def may_see_role(self, principal: str, role: str) -> bool:
         """Whether `principal` may see a role's weight, quota and usage: its own roles, their parents, and `*`."""
         if self.sees_all(principal) or role == DEFAULT_ROLE or self._covers(principal, role):
@@ -184,6 +189,11 @@ def command_of(task: Task) -> Command:
     command = task.command if task.executor is None else task.executor.command
     assert command is not None
     return command
+
+
+def qualified_name(name: str, roles: Sequence[str]) -> str:
+    """`NAME.ROLE`, with the top-level role: a job's name that another team's job of that name does not have."""
+    return f"{name}.{roles[0].partition('/')[0]}" if roles else name
 
 
 def is_group(rule: AccessRule) -> bool:

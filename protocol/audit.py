@@ -16,6 +16,9 @@ MAX_OWN_LINES = 2_000
 """Lines of one principal, so that no principal can evict those of another."""
 MAX_REFUSED_LINES = 200
 """Refused orders among them, so that a principal cannot evict its own effective orders with refused ones."""
+ROUTINE_VERBS = (("Subscribe ", "SubmitJob "), ("StartExec ", "AttachContainer ", "SignalContainer "))
+MAX_ROUTINE_LINES = 500
+"""Submissions among them, and separately requests to containers, so that daily work evicts no order."""
 MAX_CHARS = 400
 """Longer texts are truncated."""
 MAX_ITEMS = 20
@@ -30,6 +33,10 @@ def merged(before: Iterable[AuditLine], new: Iterable[AuditLine]) -> tuple[Audit
     refused = sorted(position for position, line in lines.items() if line.answer not in ("", OK))
     for position in refused[:-MAX_REFUSED_LINES]:
         del lines[position]
+    for verbs in ROUTINE_VERBS:
+        routine = sorted(position for position, line in lines.items() if line.order.startswith(verbs))
+        for position in routine[:-MAX_ROUTINE_LINES]:
+            del lines[position]
     return tuple(lines[position] for position in sorted(lines)[-MAX_OWN_LINES:])
 
 

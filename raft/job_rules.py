@@ -22,10 +22,10 @@ def existing_record(state: RegistryState, command: CreateJob) -> FrameworkRecord
     if kind == "batch":
         return None
     named = (one for one in state.frameworks.values() if not one.removed and one.info.name == info.name)
-    jobs = (one for one in named if one.job is not None and one.job.kind == kind)
+    jobs = (one for one in named if one.job and one.job.kind == kind and state.access.share_names(one.info, info))
     if kind == "actors":  # each principal has namespaces of its own
         jobs = (one for one in jobs if one.info.principal == info.principal)
-    return min(jobs, key=lambda one: one.framework_id, default=None)
+    return min(jobs, key=lambda one: (one.info.principal != info.principal, one.framework_id), default=None)
 
 
 def name_conflict(state: RegistryState, command: CreateJob) -> str | None:
@@ -33,11 +33,11 @@ def name_conflict(state: RegistryState, command: CreateJob) -> str | None:
     if command.job.kind != "service":
         return None
     own = existing_record(state, command)
-    name = (own or command.admit).info.name
+    info = (own or command.admit).info
     services = (one for one in state.frameworks.values() if not one.removed and one.job and one.job.kind == "service")
-    for one in services:
-        if one is not own and dns_name(one.info.name) == dns_name(name):
-            return f"name: {name!r} and the service {one.info.name!r} are one name in DNS; choose another"
+    for one in (one for one in services if state.access.share_names(one.info, info)):
+        if one is not own and dns_name(one.info.name) == dns_name(info.name):
+            return f"name: {info.name!r} and the service {one.info.name!r} are one name in DNS; choose another"
     return None
 
 

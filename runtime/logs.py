@@ -132,7 +132,8 @@ class Log:
         self, now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any]
     ) -> None:
         """Write the line, unless its event has reached BURST_OF_KIND."""
-        key = (level, event, actor)
+        # One principal's flood must not keep another's audit lines out of the log.
+        key = (level, event, f"{actor} {fields.get('principal')}" if event == "order" else actor)
         kind = self._kinds.get(key)
         if kind is not None and now_s >= kind.until_s:
             self._tell_kind(self._kinds.pop(key))

@@ -11,18 +11,22 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
 from mesos_actor.actors.master_parts.proposals import Operation
 from mesos_actor.actors.master_parts.registry_client import RegistryClient
+from mesos_actor.actors.master_parts.tables.entries import AgentEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.audit import OK, shortened
+from mesos_actor.protocol.access import NOTHING
+from mesos_actor.protocol.audit import OK, ROUTINE_VERBS, shortened
 from mesos_actor.protocol.ids import Address, OperationId
-from mesos_actor.protocol.messages.access import AuditLine, OrderServed
+from mesos_actor.protocol.messages.access import AuditLine, ContainersEntered, OrderServed
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.registry import AppendAudit, AuditRecord, Committed, ProposalRefused
-from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused, Subscribed
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.senders import Sender
 
 MAX_OPEN = 10_000
 """Orders whose answer is awaited. The oldest is given up, and its line keeps no answer."""
@@ -40,6 +44,7 @@ class Auditor:
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         self.log = tables.cluster.audit
+        self._access = tables.cluster.access
         self.timers = tables.timers
         self.registry = registry
         self._term = tables.term.number
@@ -76,6 +81,17 @@ class Auditor:
         texts = shortened(order.source), shortened(order.order), shortened(order.answer)
         self._complete(ctx, AuditLine((self._term, self._count), ctx.now_us, order.principal, *texts))
 
+    @handles(ContainersEntered, sender=Sender.AGENT)
+    def on_entered(self, ctx: Context, agent: AgentEntry, message: ContainersEntered) -> None:
+        """Add an agent's lines. It can write no other kind, so a stolen agent key cannot forge or evict orders."""
+        for one in message.requests:
+            if one.order.startswith(ROUTINE_VERBS[1]) and (one.principal in TRUSTED or self._is_named(one.principal)):
+                verb, _, rest = one.order.partition(" ")
+                self.record(ctx, replace(one, order=f"{verb} host={agent.info.hostname} {rest}"))
+
+    def _is_named(self, principal: str) -> bool:
+        return self._access.grant(principal) != NOTHING
+
     def _complete(self, ctx: Context, line: AuditLine) -> None:
         ctx.log("order", principal=line.principal, source=line.source, order=line.order, answer=line.answer)
         self.log.put(line)
@@ -84,12 +100,10 @@ class Auditor:
     def find_answers(self, ctx: Context) -> None:
         """Complete the lines of the orders that the current handler has answered."""
         for to, message in ctx.sent():
-            if isinstance(message, OperationResult | Refused) and (
+            if isinstance(message, OperationResult | Refused | Subscribed) and (
                 known := self.open.pop((to, message.operation_id), None)
             ):
-                is_ok = isinstance(message, OperationResult) and message.ok
-                line = replace(known[1], answer=OK if is_ok else shortened(f"{message.reason}: {message.text}"))
-                self._complete(ctx, line)
+                self._complete(ctx, _answered(known[1], message))
         if not self.open:
             self.timers.cancel(ctx, "audit-answers")
 
@@ -140,3 +154,13 @@ class Auditor:
     @recovers(AuditRecord)
     def recovered(self, _ctx: Context, record: AuditRecord) -> None:
         self.log.stored[record.principal] = record.lines
+
+
+def _answered(line: AuditLine, answer: OperationResult | Refused | Subscribed) -> AuditLine:
+    """Return the line with its answer; that of a submission also gets the new framework's id."""
+    if isinstance(answer, Subscribed):
+        return replace(line, order=shortened(f"{line.order} framework_id={answer.framework_id}"), answer=OK)
+    if isinstance(answer, Refused) or not answer.ok:
+        return replace(line, answer=shortened(f"{answer.reason}: {answer.text}"))
+    job = f" framework_id={answer.data.decode()}" if line.order.startswith("SubmitJob ") else ""
+    return replace(line, order=shortened(line.order + job), answer=OK)

@@ -12,15 +12,16 @@ from mesos_actor.actors.composition import after_commit, recovers
 from mesos_actor.actors.master_parts.proposals import Operation
 from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.audit import order_text
+from mesos_actor.protocol.audit import MAX_ITEMS, order_text
 from mesos_actor.protocol.ids import Address, node_of
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, OnBehalf
+from mesos_actor.protocol.messages.jobs import SubmitJob
 from mesos_actor.protocol.messages.registry import AccessRecord, Committed, SetAccess
-from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, may_act_for
+from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from mesos_actor.protocol.senders import Sender
 
 MAX_PUSHED_BYTES = 16 << 20
@@ -69,11 +70,32 @@ class Authorizer:
         """The address of the HTTP client whose order is being dispatched."""
 
     def client(self, ctx: Context, sender: Address, message: Message) -> Address | None:
-        """The guard of `Sender.ANYBODY`. An agent's own key is no client's, or it could start tasks on all hosts."""
+        """Return the sender unless it has an agent's own key, which must not start tasks on all hosts."""
         if not ctx.principal.startswith(AGENT_PRINCIPAL):
             return sender
         self.replies.refuse(ctx, sender, message, "unauthorized", "An agent's key is only for an agent", fatal=True)
         return None
+
+    def anybody(self, ctx: Context, sender: Address, message: Message) -> Address | None:
+        """The guard of `Sender.ANYBODY`. Among teams, it audits the submission of a framework or a job."""
+        if self.access.enforced and isinstance(message, Subscribe | SubmitJob):
+            self._audit_submission(ctx, sender, message)
+        return self.client(ctx, sender, message)
+
+    def _audit_submission(self, ctx: Context, sender: Address, message: Subscribe | SubmitJob) -> None:
+        if isinstance(message, Subscribe) and message.framework_id:
+            return
+        info, own = message.info, ctx.principal
+        kind = f" kind={message.kind}" if isinstance(message, SubmitJob) else ""
+        user = f" user={info.user[:MAX_NAME_CHARS]}" if info.user else ""
+        roles = ",".join(info.roles[:MAX_ITEMS])[: 2 * MAX_NAME_CHARS]
+        text = f"{type(message).__name__}{kind} name={info.name[:MAX_NAME_CHARS]} roles={roles}{user}"
+        is_relayed = own in TRUSTED and isinstance(message, Subscribe) and 0 < len(info.principal) <= MAX_NAME_CHARS
+        ctx.principal = info.principal if is_relayed else own  # a gateway subscribes for its client
+        try:
+            self.auditor.begin(ctx, sender, message, text, self._source(ctx, sender), urgent=False)
+        finally:
+            ctx.principal = own
 
     def host(self, ctx: Context, sender: Address, message: RegisterAgent) -> Address | None:
         """The guard of `Sender.HOST`. The transport has checked that an agent's key is for the sender's host."""
@@ -112,9 +134,10 @@ class Authorizer:
         return verb is not None and verb.do == "locate" and framework.info.principal == ctx.principal
 
     def _audit(self, ctx: Context, sender: Address, message: Message, urgent: bool) -> None:
-        node = node_of(sender)
-        source = self._client or ctx.origin_of(node) or node
-        self.auditor.begin(ctx, sender, message, self._text(ctx, message), source, urgent)
+        self.auditor.begin(ctx, sender, message, self._text(ctx, message), self._source(ctx, sender), urgent)
+
+    def _source(self, ctx: Context, sender: Address) -> str:
+        return self._client or ctx.origin_of(node_of(sender)) or node_of(sender)
 
     def _text(self, ctx: Context, order: Message) -> str:
         """Describe an order; for a built-in scheduler's instruction, such as `Scale job=web instances=3 ...`."""

@@ -134,7 +134,8 @@ class NestedContainers:
             raise CallError(409, f"Container {shown(start.session)} exists already; choose another id")
         nested_id = session.name.rpartition("/")[2] if session.is_detached else ""
         with as_call_error(CallError(400, f"Parent container {shown(start.container_id)} does not exist")):
-            started = self._sessions.start(ctx, session.request.principal, start, then, nested_id)
+            source = f"{session.request.peer} (HTTP)"
+            started = self._sessions.start(ctx, session.request.principal, source, start, then, nested_id)
         started.on_end, started.is_read = self._ended, bool(session.media_type) or session.is_detached
         self._running[session.name] = session
 
@@ -262,7 +263,8 @@ class NestedContainers:
                 self._control(ctx, request, ControlExec(NO_ID, name, signal=number))
                 answer(ctx, request, 200)
             else:
-                self._sessions.signal(ctx, request.principal, SignalContainer(NO_ID, ContainerId(name), number), sent)
+                signal = SignalContainer(NO_ID, ContainerId(name), number)
+                self._sessions.signal(ctx, request.principal, f"{request.peer} (HTTP)", signal, sent)
 
     def _control(self, ctx: Context, request: HttpRequest, control: ControlExec) -> None:
         self._sessions.forward(ctx, request.principal, control, lambda _ctx, _result: None)

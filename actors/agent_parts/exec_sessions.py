@@ -11,6 +11,7 @@ from collections.abc import Callable
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.actors.access.exec_audit import ExecAudit
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.actors.agent_parts.launches import as_user, with_mesos_environment
@@ -21,7 +22,7 @@ from mesos_actor.protocol import environment
 from mesos_actor.protocol.access import AGENT_USER
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.fair_bounds import evicted, is_full_for
-from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal, local
+from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal, local, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import (
@@ -109,6 +110,7 @@ class ExecSessions:
         #: Signals that the port has not confirmed, each with its sender.
         self.signals: dict[OperationId, tuple[Principal, OnResult]] = {}
         self._requests = 0
+        self.audit = ExecAudit(registration, workload)
 
     def __contains__(self, name: str) -> bool:
         return name in self._running or name in self._ended
@@ -121,19 +123,19 @@ class ExecSessions:
         request: StartExec | AttachContainer | SignalContainer | ReadExec | WriteExec | ControlExec,
     ) -> None:
         """Serve a ZeroMQ client. Each request renews the session's lease."""
-        operation_id = request.operation_id
+        operation_id, source = request.operation_id, ctx.origin_of(node_of(sender)) or node_of(sender)
 
         def reply(ctx: Context, result: ExecResult) -> None:
             ctx.send(sender, replace(result, operation_id=operation_id))
 
         try:
             if isinstance(request, SignalContainer):
-                self.signal(ctx, ctx.principal, request, reply)
+                self.signal(ctx, ctx.principal, source, request, reply)
                 return
             if "/" in request.session:
                 raise ExecRefused("invalid", f"session: {request.session!r} has a '/', which is reserved for HTTP")
             if isinstance(request, StartExec | AttachContainer):
-                self.start(ctx, ctx.principal, request, reply)
+                self.start(ctx, ctx.principal, source, request, reply)
             else:
                 self.forward(ctx, ctx.principal, request, reply)
         except ExecRefused as error:
@@ -146,12 +148,13 @@ class ExecSessions:
         self,
         ctx: Context,
         principal: Principal,
+        source: str,
         request: StartExec | AttachContainer,
         then: OnResult,
         nested_id: str = "",
     ) -> ExecSession:
-        """Start and return a session, and call `then` with the outcome. A repeat starts nothing. For `nested_id`, see
-        SpawnExec. Raises ExecRefused."""
+        """Start and return a session, and call `then` with the outcome. A repeat starts nothing. `source` is the
+        client's address. For `nested_id`, see SpawnExec. Raises ExecRefused."""
         if request.session in self:
             session = self.find(principal, request.session)
             kind = SpawnExec if session.attached_to is None else OpenAttachment
@@ -160,7 +163,7 @@ class ExecSessions:
             else:
                 then(ctx, session.end or ExecResult(request.operation_id, request.session))
             return session
-        entry = self.container(principal, request.container_id)
+        entry = self._entered(ctx, principal, source, request)
         launch, owner = self.launch_of(entry), self._workload.frameworks[entry.framework_id].info.principal
         session = ExecSession(principal, owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal)
         order: SpawnExec | OpenAttachment
@@ -184,6 +187,7 @@ class ExecSessions:
             text = f"an agent runs {MAX_SESSIONS} sessions, {MAX_SESSIONS_PER_PRINCIPAL} for one principal; end one"
             raise ExecRefused("full", text)
         self._running[request.session] = session
+        self.audit.note(ctx, principal, source, request)
         ctx.log(
             "attach" if session.attached_to else "exec",
             principal=principal,
@@ -193,17 +197,29 @@ class ExecSessions:
         self._ask(ctx, session, order, then)
         return session
 
-    def signal(self, ctx: Context, principal: Principal, request: SignalContainer, then: OnResult) -> None:
+    def signal(self, ctx: Context, principal: Principal, source: str, request: SignalContainer, then: OnResult) -> None:
         """Signal a container's command, and call `then` with the outcome. Raises ExecRefused."""
-        entry = self.container(principal, request.container_id)
+        entry = self._entered(ctx, principal, source, request)
         launch = self.launch_of(entry)
         _check_signal(request.signal)
         if is_full_for(principal, len(self.signals), MAX_PENDING_SIGNALS, (one for one, _ in self.signals.values())):
             raise ExecRefused("full", f"{len(self.signals)} signals are being sent already; try again")
         operation_id = self._next_id()
         self.signals[operation_id] = (principal, then)
+        self.audit.note(ctx, principal, source, request)
         ctx.log("signal", principal=principal, container=request.container_id, signal=request.signal)
         ctx.send(EXEC, SendSignal(operation_id, launch, entry.pid, request.signal))
+
+    def _entered(
+        self, ctx: Context, principal: Principal, source: str, request: StartExec | AttachContainer | SignalContainer
+    ) -> TaskRun | Executor:
+        """Like `container`, and audit a refusal."""
+        try:
+            return self.container(principal, request.container_id)
+        except ExecRefused as error:
+            if error.reason == "unauthorized":
+                self.audit.note(ctx, principal, source, request, "unauthorized: it is another principal's")
+            raise
 
     def container(self, principal: Principal, container_id: ContainerId) -> TaskRun | Executor:
         """Return a running container. Raises ExecRefused if it is unknown or `principal` may not act in it."""

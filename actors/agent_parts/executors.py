@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.agent_access import with_default_disk
+from mesos_actor.actors.access.agent_access import closed_ports, with_default_disk
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.launches import (
     TaskOutcome,
@@ -147,7 +147,8 @@ class Executors:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
             launch = with_access(launch, self._workload.access.enforced, secrets)
             size = self._with_default_disk(executor, launch.resources)
-            ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=framework.info.principal))
+            closed = closed_ports(owner := framework.info.principal, self._workload.access, self._settings, ctx.node)
+            ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=owner, closed_ports=closed))
             executor.size_told = executor.total.now()
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:

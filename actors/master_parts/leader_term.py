@@ -151,7 +151,7 @@ class LeaderTerm:
             {
                 **Actor.guards,
                 Sender.KEY_HOLDER: replies.key_holder,
-                Sender.ANYBODY: self.authorizer.client,
+                Sender.ANYBODY: self.authorizer.anybody,
                 Sender.HOST: self.authorizer.host,
                 Sender.OPERATOR: self.authorizer.operator,
                 Sender.OWNER: self.authorizer.owner,

@@ -9,6 +9,7 @@ out nothing that follows a lost operation. Source: Mesos src/master/master.cpp `
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -36,7 +37,7 @@ from mesos_actor.protocol.messages.operations import (
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.messages.values import OPERATIONS_CAPABILITY
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import ResourceOperation, apply
+from mesos_actor.protocol.resources.operations import ResourceOperation, apply, redacted
 from mesos_actor.protocol.senders import Sender
 
 REPEAT_US = 10 * SECOND_US
@@ -84,7 +85,7 @@ class ResourceOperations:
                 raise InvalidInput(problem)
             if operation.operation_id and self._known(agent, framework_id, principal, operation.operation_id):
                 raise InvalidInput(f"Operation id '{operation.operation_id}' is in use: acknowledge its outcome first")
-            total = self._converted(agent, operation, agent.total, offered)
+            total = self._converted(agent, principal, operation, agent.total, offered)
             if problem := self._limit.take(principal, role, operation.consumed.unreserved(), ctx.now_us):
                 raise InvalidInput(problem)
         except InvalidInput as error:
@@ -175,7 +176,7 @@ class ResourceOperations:
             reason, total = "conflict", agent.total
             free = total.without(self.cluster.in_use(agent))
             for operation in message.operations:
-                total = self._converted(agent, operation, total, free)
+                total = self._converted(agent, ctx.principal, operation, total, free)
                 free = free - rules.unshared(operation.consumed) + rules.unshared(operation.result)
         except InvalidInput as error:
             ctx.send(sender, OperationResult(message.operation_id, False, reason, str(error)))
@@ -215,15 +216,16 @@ class ResourceOperations:
         return next((one for one in statuses if (one.framework_id, one.principal, one.operation_id) == wanted), None)
 
     def _converted(
-        self, agent: AgentEntry, operation: ResourceOperation, total: Resources, free: Resources
+        self, agent: AgentEntry, principal: Principal, operation: ResourceOperation, total: Resources, free: Resources
     ) -> Resources:
         """Return `total` after an operation on the `free` resources. Raises InvalidInput."""
         consumed = operation.consumed
         if problem := rules.in_use_error(agent, consumed):
             raise InvalidInput(problem)
-        after = apply(operation, total)
-        if not free.contains(rules.unshared(consumed)):
-            raise InvalidInput(f"{free.brief() or 'Nothing'} does not contain {consumed.brief()}")
+        after = apply(operation, total) if total.contains(consumed) else None
+        if after is None or not free.contains(rules.unshared(consumed)):
+            there = redacted(total if after is None else free, partial(self.cluster.access.may_see_role, principal))
+            raise InvalidInput(f"{there.brief() or 'Nothing'} does not contain {consumed.brief()}")
         return after
 
     def _ledger(self, agent: AgentEntry) -> Ledger:

@@ -247,7 +247,9 @@ class Preemption:
         effort.victims += ((agent_id, Holding(victim.client, one, (), ())) for one in victim.sidecars)
         agent = self.cluster.agents[agent_id]
         why = "has a higher priority" if self.state.outranks(effort.client, victim.client) else "is guaranteed"
-        cause = f"for a task in role '{effort.client.role}' that {why}"
+        is_seen = self.cluster.access.may_see_role(self.state.frameworks[framework_id].principal, effort.client.role)
+        whose = f"in role '{effort.client.role}'" if is_seen else "of another team"
+        cause = f"for a task {whose} that {why}"
         if isinstance(subject, TaskEntry):
             tasks = [subject]
         else:

@@ -141,15 +141,18 @@ def remove(
     print(f"{name}: removed")
 
 
-def _cron_jobs(cluster: Connection, **match: str) -> list[Row]:
-    live = (row for row in cluster.frameworks(**match) if row["state"] != "removed")
-    return [row for row in live if row.get("job", {}).get("kind") == "cron"]
+def _cron_jobs(cluster: Connection, name: str = "") -> list[Row]:
+    return [row for row in cluster.named(name) if row.get("job", {}).get("kind") == "cron"]
 
 
 def _id_of(cluster: Connection, name: str) -> str:
-    found = _cron_jobs(cluster, name=name)
+    from mesos_actor.apps.cli.submission.jobs import ambiguity
+
+    found = _cron_jobs(cluster, name) if name else []
     if not found:
         fail(f"there is no cron job {name!r}; see: mesos-actor cron list")
+    if len(found) > 1:
+        fail(ambiguity("cron jobs", name, found))
     return str(found[0]["framework_id"])
 
 

@@ -288,12 +288,10 @@ def remove(
 
 def _services(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> list[Row]:
     """Return the services that have not ended, optionally filtered by name."""
-    from mesos_actor.runtime.client import query
+    from mesos_actor.apps.cli.submission.jobs import Connection
 
-    rows = query(masters, key_dir, insecure, timeout, "frameworks", {"name": name} if name else {})
-    return [
-        row for row in rows if row["state"] != "removed" and row.get("labels", {}).get("mesos-actor/kind") == "service"
-    ]
+    rows = Connection(masters, key_dir, insecure, timeout).named(name)
+    return [row for row in rows if row.get("labels", {}).get("mesos-actor/kind") == "service"]
 
 
 def _the_service(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> Row:
@@ -306,8 +304,9 @@ def _the_service(masters: str, key_dir: str, insecure: bool, timeout: float, nam
 
 
 def _ambiguous(name: str, found: list[Row]) -> str:
-    ids = ", ".join(row["framework_id"] for row in found)
-    return f"there are {len(found)} services {name!r}: {ids}; end all but one of them with: mesos-actor teardown ID"
+    from mesos_actor.apps.cli.submission.jobs import ambiguity
+
+    return ambiguity("services", name, found)
 
 
 def _instruct(

@@ -15,6 +15,7 @@ MAX_PENDING = 1_000
 """Limit on unanswered UDP queries; further ones are dropped, and their clients retry."""
 MAX_UNSENT_BYTES = 1 << 20
 MAX_CONNECTIONS = 200
+"""A further TCP connection closes the oldest, so idle clients keep nobody out."""
 MAX_QUERY_BYTES = 1_024
 IDLE_S = 10
 """A TCP client has this long to send a query and to read the response."""
@@ -26,7 +27,7 @@ class _Server(asyncio.DatagramProtocol):
     def __init__(self, zone: Zone) -> None:
         self._zone = zone
         self._pending: set[asyncio.Task[None]] = set()
-        self._connections = 0
+        self._connections: dict[asyncio.StreamWriter, None] = {}
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._udp = cast(Any, transport)  # the selector's datagram transport also has flow control
@@ -44,10 +45,13 @@ class _Server(asyncio.DatagramProtocol):
 
     async def converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer one TCP client until the client leaves, idles or sends something other than a query."""
-        self._connections += 1
+        self._connections[writer] = None
+        if len(self._connections) > MAX_CONNECTIONS:
+            del self._connections[oldest := next(iter(self._connections))]
+            oldest.transport.abort()
         writer.transport.set_write_buffer_limits(0)  # so that nothing is buffered after `drain`
         try:
-            while self._connections <= MAX_CONNECTIONS:
+            while True:
                 async with asyncio.timeout(IDLE_S):
                     size_bytes = int.from_bytes(await reader.readexactly(2))
                     packet = await reader.readexactly(size_bytes) if size_bytes <= MAX_QUERY_BYTES else b""
@@ -58,7 +62,7 @@ class _Server(asyncio.DatagramProtocol):
         except (OSError, asyncio.IncompleteReadError):
             return  # the client has left or timed out
         finally:
-            self._connections -= 1
+            self._connections.pop(writer, None)
             writer.transport.abort()
 
 

@@ -78,15 +78,15 @@ def program_of(rules: Iterable[DeviceRule]) -> bytes:
     """
     merged = _merged(rules)
     program = [
-        _load(2, 0),
+        load(2, 0),
         _move(3, 2),
         _shift_right(3, 16),  # the requested access
         _and(2, 0xFFFF),  # the kind of device
-        _load(4, 4),  # major
-        _load(5, 8),  # minor
+        load(4, 4),  # major
+        load(5, 8),  # minor
     ]
     for (kind, major, minor), access in merged.items():
-        allow = [_set(0, 1), _exit()]
+        allow = [set_register(0, 1), exit_program()]
         tests = [] if minor == ANY else [(5, minor)]
         tests += [] if major == ANY else [(4, major)]
         block = allow
@@ -95,7 +95,7 @@ def program_of(rules: Iterable[DeviceRule]) -> bytes:
         if access != MKNOD | READ | WRITE:
             block = [_move(1, 3), _and(1, ~access & 7), _skip_unless_equal(1, 0, len(block)), *block]
         program += [_skip_unless_equal(2, kind, len(block)), *block]
-    program += [_set(0, 0), _exit()]
+    program += [set_register(0, 0), exit_program()]
     return b"".join(program)
 
 
@@ -120,46 +120,56 @@ def _merged(rules: Iterable[DeviceRule]) -> dict[tuple[int, int, int], int]:
 # -- instructions: 8-bit code, 4-bit source and destination register, 16-bit offset, 32-bit constant ------
 
 
-def _instruction(code: int, to: int = 0, source: int = 0, offset: int = 0, constant: int = 0) -> bytes:
+def instruction(code: int, to: int = 0, source: int = 0, offset: int = 0, constant: int = 0) -> bytes:
     return struct.pack("<BBhi", code, source << 4 | to, offset, constant)
 
 
-def _load(register: int, offset: int) -> bytes:
-    return _instruction(0x61, register, 1, offset)  # 32 bits of the context, which r1 points to
+def load(register: int, offset: int) -> bytes:
+    return instruction(0x61, register, 1, offset)  # 32 bits of the context, which r1 points to
 
 
 def _move(to: int, source: int) -> bytes:
-    return _instruction(0xBC, to, source)
+    return instruction(0xBC, to, source)
 
 
-def _set(to: int, constant: int) -> bytes:
-    return _instruction(0xB4, to, constant=constant)
+def set_register(to: int, constant: int) -> bytes:
+    return instruction(0xB4, to, constant=constant)
 
 
 def _and(to: int, constant: int) -> bytes:
-    return _instruction(0x54, to, constant=constant)
+    return instruction(0x54, to, constant=constant)
 
 
 def _shift_right(to: int, bits: int) -> bytes:
-    return _instruction(0x74, to, constant=bits)
+    return instruction(0x74, to, constant=bits)
 
 
 def _skip_unless_equal(register: int, constant: int, count: int) -> bytes:
-    return _instruction(0x55, register, offset=count, constant=constant)
+    return instruction(0x55, register, offset=count, constant=constant)
 
 
-def _exit() -> bytes:
-    return _instruction(0x95)
+def exit_program() -> bytes:
+    return instruction(0x95)
 
 
 # -- the kernel ------------------------------------------------------------
 
 _PROG_LOAD, _PROG_ATTACH, _PROG_GET_FD_BY_ID, _PROG_QUERY = 5, 8, 13, 16
-_TYPE_CGROUP_DEVICE, _ATTACH_CGROUP_DEVICE = 15, 6
 _ALLOW_MULTI, _REPLACE = 1 << 1, 1 << 2
 _LOG_BYTES = 4_096
 _MAX_ATTACHED = 64
 """The kernel's own bound, BPF_CGROUP_MAX_PROGS."""
+
+
+class Hook(msgspec.Struct, frozen=True):
+    """Where the kernel runs a cgroup's program: a `bpf_prog_type` and a `bpf_attach_type`."""
+
+    name: str
+    program_type: int
+    attach_type: int
+
+
+DEVICES: Final = Hook("device filter", 15, 6)
 
 
 def attach(directory: str, rules: Sequence[DeviceRule]) -> None:
@@ -168,59 +178,63 @@ def attach(directory: str, rules: Sequence[DeviceRule]) -> None:
 
     Raises InvalidInput for invalid rules, or CgroupError with the kernel's reason.
     """
-    program = _loaded(program_of(rules))
+    attach_program(directory, program_of(rules), DEVICES)
+
+
+def attach_program(directory: str, instructions: bytes, hook: Hook) -> None:
+    """Attach a program to the cgroup, in place of that of an earlier call for `hook`. Raises CgroupError."""
+    program = _loaded(instructions, hook)
     cgroup = -1
     try:
         cgroup = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        old = _attached(cgroup)
+        old = _attached(cgroup, hook)
         if len(old) > 1:
-            raise CgroupError(
-                f"{directory}: somebody else attached a device filter too: remove it, or use another tree"
-            )
+            raise CgroupError(f"{directory}: somebody else attached a {hook.name} too: remove it, or use another tree")
         replaced = _bpf(_PROG_GET_FD_BY_ID, struct.pack("<III", old[0], 0, 0)) if old else 0
         flags = _ALLOW_MULTI | (_REPLACE if old else 0)
-        _bpf(_PROG_ATTACH, struct.pack("<IIIII", cgroup, program, _ATTACH_CGROUP_DEVICE, flags, replaced))
+        _bpf(_PROG_ATTACH, struct.pack("<IIIII", cgroup, program, hook.attach_type, flags, replaced))
         if replaced:
             os.close(replaced)
     except OSError as error:
-        raise CgroupError(f"{directory}: cannot attach a device filter: {_explained(error)}") from None
+        raise CgroupError(f"{directory}: cannot attach a {hook.name}: {_explained(error)}") from None
     finally:
         os.close(program)
         if cgroup >= 0:
             os.close(cgroup)
 
 
-def _loaded(program: bytes) -> int:
+def _loaded(program: bytes, hook: Hook) -> int:
     """Load the program through the kernel's verifier and return its descriptor."""
     instructions = ctypes.create_string_buffer(program, len(program))
     license_name = ctypes.create_string_buffer(b"Apache-2.0")
     log = ctypes.create_string_buffer(_LOG_BYTES)
     attributes = struct.pack(
-        "<IIQQIIQ",
-        _TYPE_CGROUP_DEVICE,
+        "<IIQQIIQ28xI",
+        hook.program_type,
         len(program) // 8,
         ctypes.addressof(instructions),
         ctypes.addressof(license_name),
         0,
         0,
         0,
+        hook.attach_type,
     )
     try:
         return _bpf(_PROG_LOAD, attributes)
     except OSError as error:
         if error.errno in (errno.EPERM, errno.ENOSYS):
-            raise CgroupError(f"cannot load a device filter: {_explained(error)}") from None
+            raise CgroupError(f"cannot load a {hook.name}: {_explained(error)}") from None
         told = struct.pack("<IIQ", 1, _LOG_BYTES, ctypes.addressof(log))
         with contextlib.suppress(OSError):  # retry to get the verifier's log
-            os.close(_bpf(_PROG_LOAD, attributes[:24] + told))
+            os.close(_bpf(_PROG_LOAD, attributes[:24] + told + attributes[40:]))
         words = log.value.decode(errors="replace").strip().splitlines()[-1:]
-        raise CgroupError(f"cannot load a device filter: {_explained(error)} {' '.join(words)}".rstrip()) from None
+        raise CgroupError(f"cannot load a {hook.name}: {_explained(error)} {' '.join(words)}".rstrip()) from None
 
 
-def _attached(cgroup: int) -> tuple[int, ...]:
-    """Ids of the device programs attached to this cgroup itself."""
+def _attached(cgroup: int, hook: Hook) -> tuple[int, ...]:
+    """Ids of the hook's programs attached to this cgroup itself."""
     ids = (ctypes.c_uint32 * _MAX_ATTACHED)()
-    attributes = struct.pack("<IIIIQII", cgroup, _ATTACH_CGROUP_DEVICE, 0, 0, ctypes.addressof(ids), len(ids), 0)
+    attributes = struct.pack("<IIIIQII", cgroup, hook.attach_type, 0, 0, ctypes.addressof(ids), len(ids), 0)
     buffer = ctypes.create_string_buffer(attributes, len(attributes))
     linux_calls.syscall(linux_calls.SYS_BPF, _PROG_QUERY, ctypes.byref(buffer), len(attributes))
     count = struct.unpack_from("<I", buffer.raw, 24)[0]

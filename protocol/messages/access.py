@@ -61,3 +61,9 @@ class OrderServed(Message, frozen=True):
     """From a port, the node that sent the order; between masters, as in AuditLine."""
     order: Id[str]
     answer: Id[str]
+
+
+class ContainersEntered(Message, frozen=True):
+    """An agent reports requests to run a command in a container, attach to it or signal it, for the audit log."""
+
+    requests: Few[OrderServed]

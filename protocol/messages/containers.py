@@ -42,6 +42,8 @@ class LaunchContainer(Message, frozen=True):
     private: bool = False
     """Hide the keys and the other sandboxes from the container. Set while the access table is enforced."""
     secrets: tuple[SecretValue, ...] = ()
+    closed_ports: tuple[tuple[int, int], ...] = ()
+    """Ranges of the host's ports that it may bind only as far as they are in `resources`."""
 
     @property
     def team(self) -> str:

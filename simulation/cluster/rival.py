@@ -68,6 +68,7 @@ class Rival(Actor):
             self._tasks += 1
             command = Command(("true",), user=ctx.rng.choice(("", "root", "0", ctx.rng.choice(self._names("users")))))
             command = replace(command, secrets=ctx.rng.choice(((), (), ("token",))))
+            command = Command(("true",)) if self._tasks == 1 else command  # so that it surely runs something
             task = Task(TaskId(f"rival-{self._tasks}"), Resources.of(cpus=0.1, mem=32), command)
             ctx.send(sender, Accept(self._own, (offer.offer_id,), (Launch((task,)),)))
 

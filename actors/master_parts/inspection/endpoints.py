@@ -1,8 +1,9 @@
 """The `endpoints` query: the addresses of a service's ready tasks, derived from the master's tables.
 
-A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that name in any other framework,
-as in Mesos-DNS), or by a framework id. The first row has the kind `service`, the others `endpoint`. An unknown service
-has no rows. If the leader changes between two pages, the list starts again with a `service` row.
+A service is named by `NAME` or, among teams, `NAME.ROLE` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that
+name in any other framework, as in Mesos-DNS), or by a framework id. The first row has the kind `service`, the others
+`endpoint`. An unknown service has no rows. If the leader changes between two pages, the list starts again with a
+`service` row.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Any
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
+from mesos_actor.protocol.access import qualified_name
 from mesos_actor.protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
 from mesos_actor.protocol.messages.discovery import NamedPort
 from mesos_actor.protocol.task_state import TaskState
@@ -63,14 +65,17 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[tuple[
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
-    wanted, found = dns_name(service), []
+    wanted, found, qualified = dns_name(service), [], []
     for framework in cluster.frameworks.values():
         name = dns_name(framework.info.name)
         if framework.info.labels.get("mesos-actor/kind") == "service":
             found += [(framework, "")] if name == wanted else []
+            if cluster.access.enforced and dns_name(qualified_name(name, framework.info.roles)) == wanted:
+                qualified.append((framework, ""))
         elif wanted.endswith(f".{name}"):
             found.append((framework, wanted.removesuffix(f".{name}")))
-    found = [source for source in found if viewer.sees(source[0].framework_id)]
+    qualified = [source for source in qualified if viewer.sees(source[0].framework_id)]
+    found = qualified or [source for source in found if viewer.sees(source[0].framework_id)]
     found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
     return [source for source in owned if source[0].info.name == service] or owned

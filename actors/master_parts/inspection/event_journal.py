@@ -62,8 +62,8 @@ class EventJournal:
         self._count += 1
         position, topic = (self._term, self._count), TOPIC_OF[kind]
         owner = self._make_room(topic, FrameworkId(framework_id)) if self._cluster.access.enforced else ""
-        about = (*where, framework_id, task_id[:MAX_CHARS], owner)
-        self.topics[topic].append(ClusterEvent(position, ctx.now_us, kind, cause[:MAX_CHARS], *about))
+        about = (framework_id, task_id[:MAX_CHARS], owner)
+        self.topics[topic].append(ClusterEvent(position, ctx.now_us, kind, cause[:MAX_CHARS], *where, *about))
         if kind in _ROUTINE:
             self._write_in(ctx, topic, max(self._delay_us, self._wait_us(ctx, topic)))
             return

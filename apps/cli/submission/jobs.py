@@ -41,6 +41,28 @@ class Connection(NamedTuple):
         """Return the rows of the frameworks whose fields equal `match`. Raises Unavailable."""
         return client.query(*self, "frameworks", match)
 
+    def named(self, name: str) -> list[Row]:
+        """Return the frameworks that have not ended and have this `NAME.ROLE`, or else this name; all for ""."""
+        from mesos_actor.protocol.access import qualified_name
+
+        def live(wanted: str) -> list[Row]:
+            return [row for row in self.frameworks(**({"name": wanted} if wanted else {})) if row["state"] != "removed"]
+
+        short = name.rpartition(".")[0]
+        rows = [row for row in live(short) if qualified_name(short, row["roles"]) == name] if short else []
+        return rows or live(name)
+
+
+def ambiguity(kind: str, name: str, found: list[Row]) -> str:
+    """The error for a name that several jobs have."""
+    from mesos_actor.protocol.access import qualified_name
+
+    names = sorted({qualified_name(row["name"], row["roles"]) for row in found})
+    if len(names) == len(found):
+        return f"there are {len(found)} {kind} {name!r}; name one of: {', '.join(names)}"
+    ids = ", ".join(row["framework_id"] for row in found)
+    return f"there are {len(found)} {kind} {name!r}: {ids}; end all but one of them with: mesos-actor teardown ID"
+
 
 def submit(
     cluster: Connection,

@@ -11,6 +11,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from mesos_actor.actors.access.auditor import Auditor
+from mesos_actor.actors.access.exec_audit import MAX_HELD
 from mesos_actor.actors.access.secret_store import SecretStore
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Actor, Context
@@ -20,25 +21,29 @@ from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address, OperationId, Role, TaskId
+from mesos_actor.protocol.ids import Address, AgentId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, SetRoleWeight
 from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile
 from mesos_actor.protocol.messages.events import MAX_EVENTS
+from mesos_actor.protocol.messages.exec_sessions import SignalContainer, StartExec
 from mesos_actor.protocol.messages.hosts import CordonAgent
+from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Teardown
 from mesos_actor.protocol.messages.secrets import PutSecret, RemoveSecret, SecretValue
-from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import ResourceOperation, reserve
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
 from mesos_actor.simulation.cluster.rival import Rival
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
-from tests.actors.job_cluster import submit
+from tests.actors.job_cluster import submission, submit
 from tests.protocol.test_access import rule
 
 RULES = (
@@ -47,13 +52,14 @@ RULES = (
     rule("intruder", users="lab", roles="lab"),
     rule("olga", rights="view kill hosts audit"),
 )
+RESOURCES = "cpus:4;mem:1024;disk:8192;ports:[31000-31009]"
 ID = OperationId("o")
 TOKEN = SecretValue("token", b"the password of ads")
 
 
 def teams(masters: int = 1, seed: int = 0) -> SimCluster:
     """A cluster on which alice and wendy run one task each."""
-    sim = cluster(agents=2, masters=masters, seed=seed, master={"event_write_delay_ms": 1_000})
+    sim = cluster(agents=2, masters=masters, seed=seed, resources=RESOURCES, master={"event_write_delay_ms": 1_000})
     sim.clients.ask(lambda name: ChangeAccess(name, RULES))
     sim.until(lambda: (master := sim.leading()) is not None and master.cluster.access.enforced)
     assert ask(sim, "bob", PutSecret(ID, Role("ads"), TOKEN)).ok
@@ -372,19 +378,20 @@ def test_a_team_pushes_out_only_its_own_events_and_ended_frameworks() -> None:
     task = task_of(sim, "ads")
     assert ask(sim, "alice", Teardown(task.framework_id, ID)).ok
     sim.leader.cluster.completed = deque(sim.leader.cluster.completed, 3)
-    for _ in range(4):
-        job = submit(sim, "service", {"name": "s", "role": "lab", "command": ["true"], "instances": 0}, "intruder")
+    spec = {"role": "lab", "command": ["true"], "instances": 0}
+    jobs = [submit(sim, "service", spec | {"name": name}, "intruder") for name in "abcd"]
+    for job in jobs:
         assert ask(sim, "intruder", Teardown(job, ID)).ok
     ctx = Mock(now_us=0)
     for _ in range(MAX_EVENTS + 1):
-        sim.leader.led.tables.journal.add(ctx, "framework-disconnected", "", framework_id=job)
+        sim.leader.led.tables.journal.add(ctx, "framework-disconnected", "", framework_id=jobs[0])
 
     assert [row["task_id"] for row in rows(sim, "alice", "tasks")] == [task.task_id]
     assert "framework-removed" in [row["kind"] for row in rows(sim, "alice", "events")]
 
 
-def test_a_team_gets_half_of_an_agents_tasks_and_a_disk_limit() -> None:
-    sim = cluster(agents=1, agent={"max_tasks": 6, "isolation": "cgroups"})
+def test_a_team_gets_half_of_an_agents_tasks_a_disk_limit_and_no_port_of_others() -> None:
+    sim = cluster(agents=1, resources=RESOURCES, agent={"max_tasks": 6, "isolation": "cgroups"})
     sim.clients.ask(lambda name: ChangeAccess(name, RULES))
     sim.run(1)
     spec = {"name": "s", "command": ["sleep", "900"], "cpus": "0.01", "mem": 128}
@@ -394,7 +401,75 @@ def test_a_team_gets_half_of_an_agents_tasks_and_a_disk_limit() -> None:
             sim.run(3)
 
     launches = [call.args[2] for call in send.call_args_list if isinstance(call.args[2], LaunchContainer)]
-    total = sim.agents[0].actor.settings.resources
     assert Counter(one.principal for one in launches) == {"intruder": 3, "wendy": 1}
-    assert {one.resources.disk_bytes() >> 20 for one in launches} == {total.disk_bytes() * 128 // total.mem_bytes()}
+    assert {one.resources.disk_bytes() >> 20 for one in launches} == {1_024}
+    assert {one.closed_ports[-1] for one in launches} == {(31_000, 31_009)}
     assert len({queue_of(one) for one in launches}) == 2
+
+
+def test_no_refusal_names_another_teams_volume() -> None:
+    sim = teams()
+    spec = {"name": "payroll", "role": "ads", "command": ["sleep", "900"], "volume": {"name": "v", "size": "8MiB"}}
+    submit(sim, "service", spec | {"cpus": "0.1"}, "alice")
+    sim.run(3)
+    agent_id = AgentId(rows(sim, "alice", "volumes")[0]["agent_id"])
+    reserved = reserve(Resources.of(cpus="0.001"), "web").resources
+    assert ask(sim, "cluster", ChangeResources(ID, agent_id, (ResourceOperation("RESERVE", reserved),))).ok
+
+    order = ChangeResources(ID, agent_id, (ResourceOperation("UNRESERVE", reserved + reserved),))
+    text = ask(sim, "wendy", order).text
+    assert "does not contain" in text and "payroll" not in text
+
+
+def test_each_team_has_its_own_names_of_services() -> None:
+    sim, spec = teams(), {"name": "db", "command": ["sleep", "900"], "cpus": "0.1"}
+    first, second = (
+        submit(sim, "service", spec | {"role": role}, who) for who, role in (("wendy", "web"), ("alice", "ads"))
+    )
+    submit(sim, "service", spec | {"name": "db.ads", "role": "web"}, "wendy")
+    sim.run(3)
+
+    def resolved(who: str, name: str) -> set[str]:
+        found = map(json.loads, ask(sim, who, Query(ID, "endpoints", {"service": name})).rows)
+        return {row["framework_id"] for row in found if row["kind"] == "endpoint"}
+
+    assert [resolved(who, "db") for who in ("wendy", "bob", "intruder")] == [{first}, {second}, set()]
+    assert [resolved("olga", name) for name in ("db.web", "db.ads")] == [{first}, {second}]
+    assert submit(sim, "service", spec | {"role": "ads"}, "alice") == second != first
+    assert "another principal" in ask(sim, "bob", submission(sim, "service", spec | {"role": "ads/b"})).text
+
+
+def test_a_preempted_task_is_not_told_the_other_teams_role() -> None:
+    sim = teams()
+    submit(sim, "service", {"name": "s", "role": "lab", "command": ["sleep", "900"], "instances": 99}, "intruder")
+    sim.run(5)
+    assert ask(sim, "cluster", UpdateQuotas(ID, (Quota(Role("ads"), guarantees={"cpus": 2_000}),), True)).ok
+    run_batch(sim, "alice", "ads/merger")
+    sim.run(15)
+
+    causes = {row["cause"] for row in rows(sim, "intruder", "events") if row["kind"] == "task-preempted"}
+    assert causes == {"for a task of another team that is guaranteed"}
+
+
+def test_submissions_and_exec_are_audited_and_a_flood_of_signals_hides_no_exec() -> None:
+    sim = teams()
+    task = task_of(sim, "ads")
+    agent = next(one for one in sim.agents if one.running() and task.container_id in one.actor.workload.containers)
+    address = sim.leader.cluster.agents[task.agent_id].info.address
+    job = submit(sim, "service", {"name": "s", "role": "web", "command": ["true"], "instances": 0}, "wendy")
+    start = StartExec(ID, "session", task.container_id, Command(("cat", "notes")))
+    assert ask(sim, "wendy", start, address).reason == "unauthorized"
+    for _ in range(2 * MAX_HELD):
+        agent.actor.sessions.audit.note(Mock(), "wendy", "", SignalContainer(ID, task.container_id, 9), "unauthorized")
+    sim.run(2)
+
+    lines = [(row["principal"], row["order"], row["answer"][:12]) for row in rows(sim, "olga", "audit")]
+    host = sim.leader.cluster.agents[task.agent_id].info.hostname
+    assert ("alice", f"Subscribe name=of-ads roles=ads framework_id={task.framework_id}", "ok") in lines
+    assert ("wendy", f"SubmitJob kind=service name=s roles=web framework_id={job}", "ok") in lines
+    assert (
+        "wendy",
+        f"StartExec host={host} container_id={task.container_id} command=cat notes",
+        "unauthorized",
+    ) in lines
+    assert sum(order.startswith("SignalContainer") for _, order, _ in lines) == MAX_HELD

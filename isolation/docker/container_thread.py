@@ -149,6 +149,7 @@ class ContainerThread:
                 rights,
                 launch.resources.disk_bytes(),
                 self._options.sources._replace(private=launch.private),
+                launch.principal,
             )
 
     def _image(self, launch: LaunchContainer) -> str:

@@ -131,6 +131,8 @@ def create_parameters(
         "ReadonlyRootfs": spec.read_only_root,
         "RestartPolicy": {"Name": "no"},
     }
+    if launch.private:  # root in the container could leave a set-user-ID program in the sandbox, which is on the host
+        host["SecurityOpt"] = ["no-new-privileges"]
     if init:
         host["Init"] = True
     host |= engine_limits(launch.resources, launch.limits, pids_limit, disk)

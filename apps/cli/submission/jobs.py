@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -53,7 +53,7 @@ class Connection(NamedTuple):
         return rows or live(name)
 
 
-def ambiguity(kind: str, name: str, found: list[Row]) -> str:
+def ambiguity(kind: str, name: str, found: Sequence[Mapping[str, Any]]) -> str:
     """The error for a name that several jobs have."""
     from mesos_actor.protocol.access import qualified_name
 

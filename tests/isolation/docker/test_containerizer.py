@@ -7,13 +7,17 @@ import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.docker import container_thread as docker_watch
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
+from mesos_actor.isolation.pipeline.downloads import Downloads
+from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (
     STDIN,
@@ -294,6 +298,15 @@ def test_uri_that_is_not_there_fails_the_launch(bench: Any, make_launch: MakeLau
     bench.send(make_launch(A, Command(("true",), uris=(Uri("/nothing"),))))
 
     assert bench.expect(ContainerFailed, A).reason == "fetch"
+
+
+def test_downloads_are_cached_for_their_principal_only(bench: Any, make_launch: MakeLaunch) -> None:
+    launch = make_launch(A, Command(("true",), uris=(Uri("http://host/file", cache=True),)))
+    with patch.object(Downloads, "open", side_effect=FetchError("no network")) as download:
+        bench.send(replace(launch, principal="eve"))
+        bench.expect(ContainerFailed, A)
+
+    assert download.call_args.args[-1] == "eve"
 
 
 @pytest.mark.parametrize(("pull", "pulled"), [("missing", 1), ("always", 2)])

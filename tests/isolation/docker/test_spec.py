@@ -159,3 +159,10 @@ def test_names_in_the_engine_are_of_one_agent_and_one_container() -> None:
     assert len(names) == 6
     assert engine_name(key, ContainerId("a/b")).startswith("mesos-actor-a-b-")
     assert max(map(len, names)) < 100
+
+
+def test_a_teams_container_gains_no_privileges() -> None:
+    command = Command(("true",), container=ContainerSpec("app:1"))
+    launch = LaunchContainer(A, FrameworkId("f"), command, Resources(), private=True)
+
+    assert create_parameters(launch, "app:1", "/s", "key", {})["HostConfig"]["SecurityOpt"] == ["no-new-privileges"]

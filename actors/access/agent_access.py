@@ -20,13 +20,15 @@ ACCESS_KEY = "access"
 MIN_DEFAULT_DISK_MIB = 100
 
 
-def with_default_disk(resources: Resources, owner: str, access: Access, settings: AgentSettings) -> Resources:
+def with_team_defaults(resources: Resources, owner: str, access: Access, settings: AgentSettings) -> Resources:
     """Return the resources of a container. A team's that requests no `disk` gets the same share of the agent's disk as
-    it has of its memory, so that its quota also bounds what it writes."""
+    it has of its memory, so that its quota also bounds what it writes. An executor without `cpus` gets the least."""
     total = settings.resources
-    if not access.enforced or access.has(owner, "all") or settings.isolation == "process" or resources.disk_bytes():
+    if not access.enforced or access.has(owner, "all"):
         return resources
-    if not (total.disk_bytes() and total.mem_bytes()):
+    if not resources.millicpus():  # Docker Engine's default is the weight of a whole processor
+        resources += Resources.of(cpus="0.001")
+    if settings.isolation == "process" or resources.disk_bytes() or not (total.disk_bytes() and total.mem_bytes()):
         return resources
     share_mib = total.disk_bytes() * resources.mem_bytes() // total.mem_bytes() >> 20
     return resources + Resources.of(disk=max(share_mib, MIN_DEFAULT_DISK_MIB))

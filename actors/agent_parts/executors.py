@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.agent_access import closed_ports, with_default_disk
+from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.launches import (
     TaskOutcome,
@@ -146,7 +146,7 @@ class Executors:
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
             launch = with_access(launch, self._workload.access.enforced, secrets)
-            size = self._with_default_disk(executor, launch.resources)
+            size = self._with_team_defaults(executor, launch.resources)
             closed = closed_ports(owner := framework.info.principal, self._workload.access, self._settings, ctx.node)
             ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=owner, closed_ports=closed))
             executor.size_told = executor.total.now()
@@ -162,12 +162,12 @@ class Executors:
         size = executor.total.now()
         if size != executor.size_told and executor.container_id in self._workload.containers:
             executor.size_told = size
-            resources = self._with_default_disk(executor, size[0])
+            resources = self._with_team_defaults(executor, size[0])
             ctx.send(CONTAINERIZER, UpdateContainer(executor.container_id, resources, size[1]))
 
-    def _with_default_disk(self, executor: Executor, resources: Resources) -> Resources:
+    def _with_team_defaults(self, executor: Executor, resources: Resources) -> Resources:
         owner = self._workload.frameworks[executor.framework_id].info.principal
-        return with_default_disk(resources, owner, self._workload.access, self._settings)
+        return with_team_defaults(resources, owner, self._workload.access, self._settings)
 
     @timer(RESIZE_TIMER)
     def on_resize_timer(self, ctx: Context, name: str) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.agent_access import closed_ports, with_default_disk
+from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
@@ -179,7 +179,7 @@ class Tasks:
             launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
         if command.secrets or self._workload.access.enforced:
             access, owner = self._workload.access, framework.info.principal
-            size = with_default_disk(launch.resources, owner, access, self._settings)
+            size = with_team_defaults(launch.resources, owner, access, self._settings)
             closed = closed_ports(owner, access, self._settings, ctx.node, order.tasks if task.group else ())
             launch = replace(launch, resources=size, principal=owner, closed_ports=closed)
             launch = with_access(launch, access.enforced, order.secrets)

@@ -366,8 +366,11 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
             os.setresgid(identity[1], identity[1], identity[1])
             os.seteuid(identity[0])  # the task's user must own the streams
         os.dup2(os.open("/dev/null", os.O_RDONLY) if program.stdin < 0 else program.stdin, 0)
-        os.dup2(os.open(program.out, _OUTPUT_FLAGS, 0o644), 1)
-        os.dup2(os.open(program.err, _OUTPUT_FLAGS, 0o644), 2)
+        for descriptor, name in ((1, program.out), (2, program.err)):
+            if program.confine:  # opened with our rights and given away, so it must not be a link to another file
+                with contextlib.suppress(FileNotFoundError):
+                    os.unlink(name)  # noqa: PTH108
+            os.dup2(os.open(name, _OUTPUT_FLAGS | (os.O_EXCL if program.confine else 0), 0o644), descriptor)
         os.seteuid(own)
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:

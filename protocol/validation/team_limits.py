@@ -38,6 +38,8 @@ def team_limits_error(task: Task, agent_pids_limit: int = 0) -> str | None:
     max_pids = min(agent_pids_limit or MAX_PIDS, MAX_PIDS)
     if (executor := task.executor) is None:
         assert task.command is not None
+        if task.resources.mem_bytes() >= MIN_MEM_BYTES and not task.resources.millicpus():
+            return "request of 'cpus' is 0; request some, such as 0.1"
         return _container_error(task.resources, task.limits, task.command.rlimits, max_pids)
     if problem := _container_error(executor.resources, executor.limits, executor.command.rlimits, max_pids):
         return f"its executor's {problem}"
@@ -52,8 +54,6 @@ def _container_error(resources: Resources, limits: TaskLimits, rlimits: Sequence
             return problem
     if resources.mem_bytes() < MIN_MEM_BYTES:  # without a request, memory has no limit
         return f"request of 'mem' is {resources.mem_bytes()} bytes; request at least {MIN_MEM_BYTES >> 20} MiB"
-    if not resources.millicpus():
-        return "request of 'cpus' is 0; request some, such as 0.1"
     return _limits_error(resources, limits, max_pids)
 
 

@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.access.agent_access import with_team_defaults
+from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.access import RIGHTS, Access
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId
@@ -144,7 +146,6 @@ def test_a_team_cannot_raise_its_scheduling_priority(kind: str, value: int, allo
         ({"resources": Resources.of(cpus=1, mem=32, ports="[1-4]")}, ""),
         ({"resources": Resources.of(cpus=1)}, "request of 'mem' is 0 bytes"),
         ({"resources": Resources.of(cpus=1, mem=31)}, "request of 'mem' is 32505856 bytes"),
-        ({"resources": Resources.of(mem=32)}, "request of 'cpus' is 0"),
         ({"limits": TaskLimits(UNLIMITED, 32 << 20, 4_096, io_weight=100, mem_swap_bytes=0)}, ""),
     ],
 )
@@ -159,6 +160,16 @@ def test_only_the_right_all_allows_limits_that_could_starve_a_host(fields: dict[
         found = access.launch_error(framework("alice", "ads"), "ads", task)
         assert error in (found or "") and bool(found) == bool(error)
         assert access.launch_error(framework("olga", "ads"), "ads", task) is None
+
+
+def test_a_command_needs_cpus_and_an_executor_without_any_gets_the_least() -> None:
+    command, owner, small = Command(("true",), user="ads"), framework("alice", "ads"), Resources.of(mem=64)
+    worker = Task(TaskId("t"), SHARE, executor=ExecutorInfo(ExecutorId("calls"), command, small))
+    settings = AgentSettings(hostname="h", masters=(), resources=SHARE)
+
+    assert "request of 'cpus' is 0" in str(ACCESS.launch_error(owner, "ads", Task(TaskId("t"), small, command)))
+    assert ACCESS.launch_error(owner, "ads", worker) is None
+    assert with_team_defaults(small, "alice", ACCESS, settings).millicpus() == 1
 
 
 @pytest.mark.parametrize("limits", [TaskLimits(pids=1), TaskLimits(mem_bytes=UNLIMITED)])

@@ -271,3 +271,11 @@ def test_confinement_that_this_launcher_does_not_have_fails_the_launch(
 
     with pytest.raises(SpawnError, match="confine: this launcher cannot confine a command"):
         spawn(program(tmp_path, "true", confine={"root": "/x"}))
+
+
+def test_a_confined_command_does_not_get_a_file_that_was_linked_as_its_output(tmp_path: Path) -> None:
+    (tmp_path / "other").write_text("kept")
+    os.link(tmp_path / "other", tmp_path / "stdout")
+
+    assert output(program(tmp_path, "echo", "new", confine={"no_new_privs": True})) == (0, "new\n")
+    assert (tmp_path / "other").read_text() == "kept"

@@ -1,0 +1,39 @@
+"""Counts how many workers the cluster can hold, which is the meaning of `n_jobs=-1`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from mesos_actor import Resources
+from mesos_actor.apps.callables.executor import WORKER_MEM_MB
+from mesos_actor.runtime.client import Row, query
+from mesos_actor.runtime.config_values import name_of
+from mesos_actor.runtime.credentials import credentials
+
+QUERY_TIMEOUT_S = 30.0
+
+
+def cluster_capacity(options: Mapping[str, Any]) -> int:
+    """Ask the master for the number of workers that fit. `options` are all arguments of a `ClusterExecutor`.
+
+    Raises Unavailable if no master answers.
+    """
+    addresses, _ = credentials(options["masters"], options["key_dir"], options["insecure"])
+    where = (",".join(map(name_of, addresses)), str(options["key_dir"] or ""), options["insecure"])
+    with ThreadPoolExecutor(1) as thread:  # the caller may have a running event loop, as in Jupyter
+        agents = thread.submit(query, *where, QUERY_TIMEOUT_S, "agents", {}).result()
+    share = Resources.of(cpus=options["cpus"], mem=round(options["mem_mb"] + WORKER_MEM_MB / options["slots"], 3))
+    return capacity(agents, share, options["role"])
+
+
+def capacity(agents: Iterable[Row], share: Resources, role: str) -> int:
+    """Return how often `share` fits into what `role` may use of the agents that take tasks, whether used now or not."""
+    count = 0
+    for agent in agents:
+        if agent["state"] == "active" and agent["mode"] in ("", "scheduled"):
+            text = ";".join(f"{name}:{amount}" for name, amount in agent["resources"].items())
+            usable = Resources.parse(text).for_role(role)
+            count += min(usable.scalar(name) // amount for name, amount in share.scalars().items())
+    return count

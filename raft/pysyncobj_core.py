@@ -29,6 +29,9 @@ from pysyncobj.transport import Transport
 
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.raft.log import Journal
+from mesos_actor.runtime.socket_repair import restore_inet_ntop
+
+restore_inet_ntop()
 
 PINNED_VERSION = "0.3.17"
 PINNED_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"

@@ -20,6 +20,7 @@ from mesos_actor.actors.gateway_parts.mirroring.mirror_events import (
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredFramework, MirroredState
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_words import is_active, is_listed
 from mesos_actor.actors.metric_names import MESSAGE_METRICS
+from mesos_actor.actors.metrics.cluster_series import allocated
 from mesos_actor.actors.metrics.series import Metrics, heading, series_lines
 from mesos_actor.actors.metrics.traffic import with_sums
 from mesos_actor.protocol.ids import FrameworkId
@@ -139,8 +140,9 @@ def _agents(state: MirroredState, counts: Counts) -> Metrics:
 def _resources(state: MirroredState) -> Metrics:
     listed = [agent for agent in state.agents.values() if is_listed(agent.row)]
     have = amounts(agent.row.total + agent.row.revocable for agent in listed)
-    held = [task.resources for agent in listed for task in agent.tasks.values() if task.state not in TERMINAL]
-    used = amounts([*held, *(executor.resources for executor in state.executors.values())])
+    used: Counter[str] = Counter()
+    for (_, name), milli in allocated(state).items():
+        used[name] += milli
     offered = amounts(offer.resources for offer in state.offers.values())
     found = {"master/outstanding_offers": float(len(state.offers))}
     for name in (*MEASURED, *(f"{name}_revocable" for name in MEASURED)):

@@ -9,7 +9,15 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.gateway_parts.mirroring.mirror_events import Event, TaskAdded, TaskUpdated
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredState
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_words import is_listed
-from mesos_actor.actors.metrics.series import UNITS, Histogram, Metrics, resource_series, series
+from mesos_actor.actors.metrics.series import (
+    UNITS,
+    Histogram,
+    Metrics,
+    amount_series,
+    resource_series,
+    scalar_sums,
+    series,
+)
 from mesos_actor.actors.sharing.consumption import consumption
 from mesos_actor.protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
 from mesos_actor.protocol.resources.bundle import MILLI
@@ -73,6 +81,19 @@ def of_quotas(state: MirroredState) -> Metrics:
     return found
 
 
+def allocated(state: MirroredState) -> dict[tuple[str, ...], int]:
+    """Return the thousandths that tasks and executors hold, by (role, resource). Each agent's sums are kept until the
+    agent changes, because a scrape would otherwise visit every task."""
+    found = scalar_sums(((one.role,), one.resources) for one in state.executors.values())
+    for agent in state.agents.values():
+        if (own := agent.made.get("scalars")) is None:
+            live = (((one.role,), one.resources) for one in agent.tasks.values() if one.state not in TERMINAL)
+            own = agent.made["scalars"] = scalar_sums(live)
+        for key, milli in own.items():
+            found[key] = found.get(key, 0) + milli
+    return found
+
+
 def _holders(state: MirroredState) -> Iterator[TaskRow | ExecutorRow]:
     yield from (task for task in state.tasks.values() if not task.place and task.state not in TERMINAL)
     yield from state.executors.values()
@@ -106,6 +127,6 @@ def _work(state: MirroredState) -> Metrics:
     tasks = Counter((task.role, task.state) for task in state.tasks.values() if task.state not in TERMINAL)
     return {
         **{series("tasks", role, name.lower()): count for (role, name), count in tasks.items()},
-        **resource_series("resource_allocated", (((one.role,), one.resources) for one in _holders(state))),
+        **amount_series("resource_allocated", allocated(state)),
         **resource_series("resource_offered", (((one.role,), one.resources) for one in state.offers.values())),
     }

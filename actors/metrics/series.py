@@ -29,12 +29,22 @@ def series(family: str, *values: str) -> str:
 
 def resource_series(family: str, bundles: Iterable[tuple[tuple[str, ...], Resources]]) -> Metrics:
     """Sum the scalar resources of `(label values, resources)` pairs. The resource's name is the last label."""
+    return amount_series(family, scalar_sums(bundles))
+
+
+def scalar_sums(bundles: Iterable[tuple[tuple[str, ...], Resources]]) -> dict[tuple[str, ...], int]:
+    """Return the thousandths of each scalar resource by the pairs' label values and the resource's name."""
     milli: dict[tuple[str, ...], int] = {}
     for values, bundle in bundles:
         for one in bundle.entries:
             if one.scalar:
                 key = (*values, one.kind_name)
                 milli[key] = milli.get(key, 0) + one.scalar
+    return milli
+
+
+def amount_series(family: str, milli: dict[tuple[str, ...], int]) -> Metrics:
+    """Return the series for a result of `scalar_sums`."""
     return {
         series(family, *key): amount * UNITS.get(key[-1].removesuffix("_revocable"), 1) / MILLI
         for key, amount in milli.items()

@@ -6,6 +6,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from mesos_actor.protocol.environment import SECRETS
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime.config_values import host_and_port, master_addresses, name_of
@@ -37,6 +38,13 @@ def credentials(
 
 
 def given_key_dir(key_dir: str | Path | None) -> Path | None:
-    """The key directory given by `key_dir` or MESOS_ACTOR_KEY_DIR; None: use the user's own."""
-    named = key_dir or os.environ.get("MESOS_ACTOR_KEY_DIR")
+    """The key directory given by `key_dir` or MESOS_ACTOR_KEY_DIR, or else a task's secrets if they include a
+    `client.key`. None: use the user's own."""
+    named = key_dir or os.environ.get("MESOS_ACTOR_KEY_DIR") or secrets_with_key()
     return Path(named).expanduser() if named else None
+
+
+def secrets_with_key() -> str:
+    """The directory of this task's secrets if it holds a `client.key`; otherwise empty."""
+    directory = os.environ.get(SECRETS, "")
+    return directory if directory and Path(directory, "client.key").exists() else ""

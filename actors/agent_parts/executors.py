@@ -145,7 +145,7 @@ class Executors:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
-            launch = with_access(launch, self._workload.access.enforced, secrets)
+            launch = with_access(launch, self._workload.access.enforced, framework.info.principal, secrets)
             size = self._with_team_defaults(executor, launch.resources)
             closed = closed_ports(owner := framework.info.principal, self._workload.access, self._settings, ctx.node)
             ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=owner, closed_ports=closed))

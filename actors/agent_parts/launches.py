@@ -12,10 +12,11 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.protocol import environment
-from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, id_error, plain_name
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, plain_name
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Statistics, Task
+from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 CONTAINER_NAME_BYTES = 64
@@ -101,9 +102,13 @@ def as_user(command: Command, framework: FrameworkInfo) -> Command:
     return replace(command, user=framework.user)
 
 
-def with_access(launch: LaunchContainer, private: bool, secrets: Iterable[SecretValue]) -> LaunchContainer:
-    """Add the launch's privacy, and those of `secrets` that its command names."""
-    return replace(launch, private=private, secrets=tuple(one for one in secrets if one.name in launch.command.secrets))
+def with_access(
+    launch: LaunchContainer, enforced: bool, owner: Principal, secrets: Iterable[SecretValue]
+) -> LaunchContainer:
+    """Add the launch's privacy, and those of `secrets` that its command names. `enforced`: the access table is. Without
+    it, only the tasks of an `owner` that holds the cluster's key may read that key."""
+    named = tuple(one for one in secrets if one.name in launch.command.secrets)
+    return replace(launch, private=enforced, prefers_private=not enforced and owner not in TRUSTED, secrets=named)
 
 
 def command_container(

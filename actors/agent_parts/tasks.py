@@ -44,6 +44,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.executors import KillExecutorTask
 from mesos_actor.protocol.messages.values import NO_LIMITS, Task
+from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
@@ -177,12 +178,12 @@ class Tasks:
             launch = replace(launch, group_container=run.group_container, principal=framework.info.principal)
         if self._http_endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
-        if command.secrets or self._workload.access.enforced:
+        if command.secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
             access, owner = self._workload.access, framework.info.principal
             size = with_team_defaults(launch.resources, owner, access, self._settings)
             closed = closed_ports(owner, access, self._settings, ctx.node, order.tasks if task.group else ())
             launch = replace(launch, resources=size, principal=owner, closed_ports=closed)
-            launch = with_access(launch, access.enforced, order.secrets)
+            launch = with_access(launch, access.enforced, owner, order.secrets)
         ctx.send(CONTAINERIZER, launch)
 
     def _assign(

@@ -12,7 +12,7 @@ import sys
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
@@ -33,6 +33,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ExecutorId
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.secrets import secrets_error
 from mesos_actor.runtime.config_values import name_of
 from mesos_actor.runtime.credentials import Masters, credentials, given_key_dir
 from mesos_actor.runtime.logs import Log
@@ -60,7 +61,8 @@ class ClusterExecutor(Executor):
     have the same minor version as ours; `slots` of them share a worker, which saves memory. `retries`: how often a call
     is retried if its process is lost; by default never, because the call may have had side effects. `max_pending` is
     the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to the workers, which listen
-    on one of `lane_ports` (default: any free port); without it every call is a task. `masters`, `key_dir`, `insecure`,
+    on one of `lane_ports` (default: any free port); without it every call is a task. `secrets` names secrets of
+    the role, which calls find as files in MESOS_ACTOR_SECRETS. `masters`, `key_dir`, `insecure`,
     `log` are the same as for `run`. Raises InvalidInput, ConfigError, SecurityError.
     """
 
@@ -78,6 +80,7 @@ class ClusterExecutor(Executor):
         max_pending: int = MAX_PENDING,
         lane: bool = True,
         lane_ports: range | None = None,
+        secrets: Sequence[str] = (),
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,
@@ -88,6 +91,8 @@ class ClusterExecutor(Executor):
         for field, value, least in (*bounds, ("max_workers", self._max_workers, 1)):
             if value < least:
                 raise InvalidInput(f"{field}: {value} is too small; give at least {least}")
+        if problem := secrets_error(secrets):
+            raise InvalidInput(f"secrets: {problem}")
         ports = _checked_ports(lane, lane_ports)
         dialer = LaneDialer(MAX_FRAME_BYTES) if lane else None
         addresses, _ = credentials(masters, key_dir, insecure, log)  # raise errors here, not in a thread
@@ -101,7 +106,7 @@ class ClusterExecutor(Executor):
         )
         worker = ExecutorInfo(
             ExecutorId("calls"),
-            Command(("/bin/sh", "-c", _worker_command())),
+            Command(("/bin/sh", "-c", _worker_command()), secrets=tuple(secrets)),
             Resources.of(mem=WORKER_MEM_MB),
             data=msgspec.msgpack.encode(settings),
         )

@@ -51,6 +51,7 @@ from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.runtime.credentials import secrets_with_key
 from mesos_actor.runtime.session import run_executor
 
 TELL_RUNNING_AFTER_S = 0.5
@@ -167,7 +168,8 @@ class CallProcess:
 def _environment(settings: WorkerSettings, modules: Path | None) -> dict[str, str]:
     """Return an environment in which calls and their children find the submitter's modules and the cluster."""
     added = {"MESOS_ACTOR_MASTERS": settings.masters} if settings.masters else {}
-    if settings.key_dir and os.access(settings.key_dir, os.R_OK | os.X_OK):  # it may be another user's
+    # The submitter's directory may be another user's, or hidden.
+    if not secrets_with_key() and settings.key_dir and os.access(settings.key_dir, os.R_OK | os.X_OK):
         added["MESOS_ACTOR_KEY_DIR"] = settings.key_dir
     if modules is not None:
         added["PYTHONPATH"] = os.pathsep.join(filter(None, (str(modules), os.environ.get("PYTHONPATH"))))

@@ -46,7 +46,7 @@ def start(
         str | None,
         typer.Option(
             metavar="on|optional|off",
-            help="TLS for a master's HTTP, with tls.crt and tls.key of --key-dir. optional: plain HTTP too.",
+            help="TLS for HTTP, with tls.crt and tls.key of --key-dir. optional: plain HTTP too.",
         ),
     ] = None,
     http_trust: Annotated[
@@ -94,6 +94,9 @@ def start(
     ] = None,
     confine_all: Annotated[
         bool, typer.Option("--confine-all", help="Confine commands without a container of their own, too.")
+    ] = False,
+    trust_clients: Annotated[
+        bool, typer.Option("--trust-clients", help="Without an access table, let clients' tasks read the keys.")
     ] = False,
     container_subnet: Annotated[
         str | None,
@@ -178,6 +181,7 @@ def start(
         "volume_roots": volume_roots,
         "docker_volumes": docker_volumes,
         "confine_all": confine_all or None,
+        "trust_clients": trust_clients or None,
         "container_subnet": container_subnet,
         "config": config,
         "key_dir": key_dir,

@@ -142,10 +142,10 @@ class AgentAssembly:
             ) from None
         inner = made[names[0]] if len(made) == 1 else ComposingContainerizer(made)
         self._output = OutputWatch(work_dir, OutputLimit(settings.output_file_bytes, settings.output_files))
-        return PrivacyCleanup(BoundedOutput(inner, self._output), work_dir.absolute())
+        return PrivacyCleanup(BoundedOutput(inner, self._output), work_dir.absolute(), self.config.trust_clients)
 
     def _hidden(self, resources: Resources) -> tuple[Hidden, ...]:
-        """The directories that tasks must not see while the access table is enforced: keys, state and volumes."""
+        """The directories that private tasks must not see: keys, state and volumes."""
         volumes = [Path(one.details.root, "volumes") for one in resources if one.details and one.details.root]
         for directory in volumes:
             with contextlib.suppress(OSError):  # the disk is checked, and its error reported, when its port is made

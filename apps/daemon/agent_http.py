@@ -16,6 +16,7 @@ from mesos_actor.apps.gateway.executor_credentials import ExecutorCredentials, K
 from mesos_actor.apps.gateway.host import HostLoadPort
 from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
+from mesos_actor.apps.gateway.tls import Tls
 from mesos_actor.isolation.launcher.wire import LOCK_NAME
 from mesos_actor.isolation.sandbox_browser import SandboxBrowser
 from mesos_actor.protocol import environment
@@ -63,8 +64,14 @@ class AgentHttp:
             self._server = AgentServer(LOOPBACK, port, others)
         else:
             host = _host_of(listen).strip("[]")
-            holders = SocketHolders(self._executors)
-            self._server = AgentServer(host, port, ExecutorCredentials(executor_keys, holders, others), holders)
+            holders, tls = SocketHolders(self._executors), None
+            if config.http_tls != "off" and keys.directory is not None:
+
+                def report(error: ConfigError) -> None:
+                    runtime.log.event("warning", "certificate_unusable", {"text": f"{error}; the previous one stays"})
+
+                tls = Tls(keys.directory, required=config.http_tls == "on", report_bad=report)
+            self._server = AgentServer(host, port, ExecutorCredentials(executor_keys, holders, others), holders, tls)
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: of_agent(runtime, work_dir / "launcher" / LOCK_NAME)))
         runtime.add_port("libprocess", LibprocessPort(AgentServer.actor))

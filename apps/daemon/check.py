@@ -55,8 +55,7 @@ def _keys(config: StartConfig, part: ProcessRole) -> Said:
     elif load_keys(directory).authorized is None:
         raise ConfigError(f"{directory} holds a client's key; copy the key directory of a master")
     else:
-        if part.role != "agent":
-            check_certificate(config)
+        check_certificate(config)
         yield "ok", str(directory)
 
 

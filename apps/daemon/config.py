@@ -215,6 +215,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
     "volume_roots": config_values.directories,
     "docker_volumes": _volume_grants,
     "confine_all": config_values.switch,
+    "trust_clients": config_values.switch,
     "container_subnet": config_values.subnet,
     "log_json": config_values.switch,
     "log_level": config_values.one_of(*get_args(Level)),

@@ -115,8 +115,7 @@ class Daemon:
         keys = choose_keys(self.config.key_dir, on_loopback=self.config.on_loopback)
         if self.part.role != "agent" and not keys.is_master and keys.agents_secret is not None:
             raise SecurityError(f"{keys.directory} holds an agent's key; a master needs a master's, or add --as agent")
-        if self.part.role != "agent":
-            check_certificate(self.config)
+        check_certificate(self.config)
         return keys
 
     def _listen(self, port: int) -> tuple[str, str]:

@@ -23,7 +23,7 @@ _DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden")
 """Fields of StartConfig that are not the name of a setting."""
 _AGENTS_ONLY = (
     *("resources", "attributes", "isolation", "cgroup_root", "containerizers"),
-    *("volume_roots", "docker_volumes", "confine_all", "container_subnet"),
+    *("volume_roots", "docker_volumes", "confine_all", "trust_clients", "container_subnet"),
 )
 
 
@@ -54,7 +54,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     http_trust: tuple[str, ...] = ()
     """Rules `NAME=NETWORK`: an HTTP client without credentials that connects from NETWORK is principal NAME."""
     http_tls: str = "off"
-    """`on`: a master's gateway serves only TLS. `optional`: it also serves plain HTTP, as native drivers need."""
+    """`on`: HTTP needs TLS, except from executors. `optional`: plain HTTP is served too, as native drivers need."""
     announce: str = ""
     """`zk://HOST:PORT[,…]/PATH` at which a master's gateway is announced in ZooKeeper; empty: nowhere."""
     otlp_endpoint: str = ""
@@ -84,6 +84,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     docker_volumes: tuple[str, ...] = ()
     """The named Docker volumes that tasks may mount, each as `PRINCIPAL=VOLUME`."""
     confine_all: bool = False
+    trust_clients: bool = False
+    """Without an access table, do not hide the keys and the work directory from the tasks of clients."""
     container_subnet: str = DEFAULT_SUBNET
     """The subnet for containers on the `bridge` network."""
     log_json: bool = False

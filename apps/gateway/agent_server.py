@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
+import socket
 from collections.abc import Callable, Mapping
 
-from mesos_actor.apps.gateway.http_connection import HttpConnection
+from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
+from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
 from mesos_actor.apps.gateway.http_server import Authenticate, HttpServer
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
+from mesos_actor.apps.gateway.tls import NEEDS_TLS_TEXT, FirstBytes, Tls
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal, local
 from mesos_actor.protocol.messages.agent_api import AbortResponse, AwaitDrain, HttpDrained, ResumeBody
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import HttpResponse
+from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
 
@@ -63,12 +69,22 @@ class _PacedConnection(HttpConnection):
 
 
 class AgentServer(HttpServer):
-    """The port `http` of an agent. Requests go to the actor `agent`. `holders` is None in a cluster without keys."""
+    """The port `http` of an agent. Requests go to the actor `agent`. `holders` is None in a cluster without keys.
+    Executors never need `tls`: their libraries cannot use it, and they are on this host."""
 
     actor = local("agent")
 
-    def __init__(self, host: str, port: int, authenticate: Authenticate, holders: SocketHolders | None = None) -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        authenticate: Authenticate,
+        holders: SocketHolders | None = None,
+        tls: Tls | None = None,
+    ) -> None:
         super().__init__(host, port, authenticate)
+        self._tls = tls
+        self._first_bytes: FirstBytes | None = None
         self._holders = holders
 
     def start(self, outlet: Outlet) -> None:
@@ -77,6 +93,28 @@ class AgentServer(HttpServer):
             super().start(outlet)
         except ConfigError as error:
             raise ConfigError(f"{error} with --agent-http-port") from None
+
+    def _serve(self, listening: socket.socket) -> None:
+        if self._tls is None:
+            super()._serve(listening)
+        else:
+            self._first_bytes = FirstBytes(listening, self._tls, self.take)
+
+    def close(self) -> None:
+        if self._first_bytes is not None:
+            self._first_bytes.close()
+            self._first_bytes = None
+        super().close()
+
+    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+        needs_tls = (
+            self._tls is not None and self._tls.required and not request.principal.startswith(EXECUTOR_PRINCIPAL)
+        )
+        if needs_tls and connection.transport.get_extra_info("ssl_object") is None:
+            refusal = HttpResponse(exchange, 400, body=NEEDS_TLS_TEXT)
+            asyncio.get_running_loop().call_soon(self.on_message, self.actor, "", LOCAL, refusal)
+        else:
+            super().dispatch(exchange, connection, request)
 
     def _connection(self) -> HttpConnection:
         connection = _PacedConnection(self, self._today)

@@ -79,11 +79,14 @@ class HttpServer:
             raise ConfigError(
                 f"http: {host}:{port} cannot be listened on: {error.strerror}; choose another port"
             ) from None
+        self._serve(self._listening)
+
+    def _serve(self, listening: socket.socket) -> None:
         loop = asyncio.get_running_loop()
-        self._server = loop.create_task(loop.create_server(self._connection, sock=self._listening))
+        self._server = loop.create_task(loop.create_server(self._connection, sock=listening))
 
     def take(self, accepted: socket.socket, tls: SSLContext | None = None) -> None:
-        """Serve a connection that another process has accepted, with TLS if `tls` is given."""
+        """Serve a connection that was accepted elsewhere, with TLS if `tls` is given."""
         loop = asyncio.get_running_loop()
         timeout_s = None if tls is None else HANDSHAKE_TIMEOUT_S
         task = loop.create_task(

@@ -1,7 +1,8 @@
-"""TLS for the connections of a master's gateway, with `tls.crt` and `tls.key` of the key directory."""
+"""TLS for the connections of a master's gateway and of an agent, with `tls.crt` and `tls.key` of the key directory."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import socket
 import ssl
@@ -12,9 +13,12 @@ from mesos_actor.protocol.errors import ConfigError
 
 HANDSHAKE_RECORD = b"\x16"
 """The first byte of every TLS connection (RFC 8446, section 5.1)."""
-_TEXT = b"This gateway needs TLS; use https://\n"
-NEEDS_TLS = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%b" % (len(_TEXT), _TEXT)
+NEEDS_TLS_TEXT = b"This server needs TLS; use https://\n"
+_HEAD = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: %d\r\n\r\n" % len(NEEDS_TLS_TEXT)
 READ_BYTES = 64 << 10
+MAX_SILENT, SILENT_S = 256, 10.0
+"""Connections that have sent nothing yet, and how long each may. A further one closes the oldest."""
+ACCEPT_PAUSE_S = 1.0
 
 
 class Tls:
@@ -64,4 +68,60 @@ def turn_away(accepted: socket.socket) -> None:
     """Tell a client without TLS that it needs TLS, and close its connection."""
     with accepted, contextlib.suppress(OSError):
         accepted.recv(READ_BYTES)  # unread data would make the close a reset, which discards the answer
-        accepted.send(NEEDS_TLS)
+        accepted.send(_HEAD + NEEDS_TLS_TEXT)
+
+
+class FirstBytes:
+    """Accepts connections from `listening`, and passes each to `take` with its TLS context, if any, once its first
+    byte has arrived. Needs a running loop."""
+
+    def __init__(
+        self, listening: socket.socket, tls: Tls, take: Callable[[socket.socket, ssl.SSLContext | None], None]
+    ) -> None:
+        self._tls = tls
+        self._take = take
+        self._loop = asyncio.get_running_loop()
+        #: With their timeouts, oldest first.
+        self._silent: dict[socket.socket, asyncio.TimerHandle] = {}
+        self._listening = listening
+        self._pause: asyncio.TimerHandle | None = None
+        listening.setblocking(False)
+        self._resume()
+
+    def _resume(self) -> None:
+        self._loop.add_reader(self._listening, self._accept)
+
+    def _accept(self) -> None:
+        try:
+            accepted, _ = self._listening.accept()
+        except (BlockingIOError, ConnectionAbortedError):
+            return
+        except OSError:  # no descriptor or memory is left
+            self._loop.remove_reader(self._listening)
+            self._pause = self._loop.call_later(ACCEPT_PAUSE_S, self._resume)
+            return
+        accepted.setblocking(False)
+        self._silent[accepted] = self._loop.call_later(SILENT_S, self._drop, accepted)
+        self._loop.add_reader(accepted, self._pass_on, accepted)
+        if len(self._silent) > MAX_SILENT:
+            self._drop(next(iter(self._silent)))
+
+    def _forget(self, accepted: socket.socket) -> None:
+        self._silent.pop(accepted).cancel()
+        self._loop.remove_reader(accepted)
+
+    def _pass_on(self, accepted: socket.socket) -> None:
+        self._forget(accepted)
+        self._take(accepted, self._tls.context_for(accepted))
+
+    def _drop(self, accepted: socket.socket) -> None:
+        self._forget(accepted)
+        accepted.close()
+
+    def close(self) -> None:
+        """Stop accepting, and close the silent connections. The caller closes `listening`."""
+        if self._pause is not None:
+            self._pause.cancel()
+        self._loop.remove_reader(self._listening)
+        for accepted in list(self._silent):
+            self._drop(accepted)

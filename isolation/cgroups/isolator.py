@@ -95,7 +95,7 @@ class CgroupIsolator(BaseIsolator):
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         limits = limits_of(launch, self._pids_limit, self._disk(launch, sandbox))
-        if launch.private and "hugetlb" in self._tree.controllers:
+        if launch.is_of_a_team and "hugetlb" in self._tree.controllers:
             limits = without_other_huge_pages(limits, _page_sizes_bytes())
         writes = _writes(limits)
         self._check_controllers(writes)

@@ -19,7 +19,13 @@ import msgspec
 
 from mesos_actor.isolation.disk.block_device import NoDisk, disk_for
 from mesos_actor.isolation.docker.engine import Engine, EngineError
-from mesos_actor.isolation.docker.spec import create_parameters, persistent_mounts, spec_of, volume_error
+from mesos_actor.isolation.docker.spec import (
+    create_parameters,
+    mounted_secrets,
+    persistent_mounts,
+    spec_of,
+    volume_error,
+)
 from mesos_actor.isolation.images.disk import open_regular
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.output.files import STREAMS, written_bytes
@@ -125,6 +131,7 @@ class ContainerThread:
             )
             self._check_volumes(parameters)
             parameters["HostConfig"]["Mounts"] += persistent_mounts(launch, self._sandbox)
+            parameters["HostConfig"]["Mounts"] += mounted_secrets(launch, self._sandbox)
             self._stop_if_cancelled()
             engine_id = self._create(parameters)
             if not self._engine.inspect(engine_id).has_started:
@@ -157,7 +164,7 @@ class ContainerThread:
         spec = spec_of(launch.command)
         reference = parse_image_reference(spec.image)
         on_disk = reference.transport == DOCKER_ARCHIVE
-        if on_disk and launch.private and launch.principal not in TRUSTED:
+        if on_disk and launch.is_of_a_team and launch.principal not in TRUSTED:
             # The engine takes the names in a tarball for all its users, so they could replace another team's image.
             raise LaunchFailed("fetch", "image: a team cannot load a tarball into Docker Engine; use a registry")
         name = reference.tag if on_disk else str(reference)

@@ -214,10 +214,6 @@ class DockerContainerizer:
     def _launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
         try:
-            if message.secrets:
-                raise CommandError(
-                    "secrets: a container of Docker Engine cannot have any; use the container type 'linux'"
-                )
             message = as_host_user(message)
             sandbox = sandbox_of(self._work_dir, message.framework_id, container_id)
             make_sandbox(sandbox)

@@ -16,8 +16,10 @@ from typing import Any
 import msgspec
 
 from mesos_actor.isolation.docker.limits import engine_limits, engine_ulimits
-from mesos_actor.isolation.pipeline.command import CommandError, directory_of
+from mesos_actor.isolation.pipeline.command import CommandError, directory_of, secret_variables
 from mesos_actor.isolation.pipeline.volume_paths import hand_over, sandbox_owner
+from mesos_actor.isolation.privacy.plan import SECRETS_INSIDE, secret_mounts
+from mesos_actor.isolation.privacy.secret_files import SecretFiles
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId
@@ -113,6 +115,8 @@ def create_parameters(
     if problem := published_error(spec, launch.resources):
         raise CommandError(f"container: {problem}")
     env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}
+    if launch.secrets:
+        env |= secret_variables(launch) | {environment.SECRETS: SECRETS_INSIDE}
     env.update(launch.env)
     env.update(extra)
     env[environment.SANDBOX] = SANDBOX_INSIDE
@@ -131,7 +135,7 @@ def create_parameters(
         "ReadonlyRootfs": spec.read_only_root,
         "RestartPolicy": {"Name": "no"},
     }
-    if launch.private:  # root in the container could leave a set-user-ID program in the sandbox, which is on the host
+    if launch.is_of_a_team:  # its root could leave a set-user-ID program in the sandbox, which is on the host
         host["SecurityOpt"] = ["no-new-privileges"]
     if init:
         host["Init"] = True
@@ -184,6 +188,17 @@ def persistent_mounts(launch: LaunchContainer, sandbox: str) -> list[dict[str, A
         raise CommandError(str(error)) from None
     pairs = zip(sources, launch.volumes, strict=True)
     return [_mount(Volume(str(source), str(Path(SANDBOX_INSIDE, one.path)), one.read_only)) for source, one in pairs]
+
+
+def mounted_secrets(launch: LaunchContainer, sandbox: str) -> list[dict[str, Any]]:
+    """Write the launch's secrets into memory, and return their mounts. Raises CommandError."""
+    if not launch.secrets:
+        return []
+    try:
+        directory = SecretFiles(Path(sandbox).parents[2]).write_for_engine(launch.container_id, launch.secrets)
+    except (InvalidInput, OSError) as error:
+        raise CommandError(f"secrets: cannot be stored: {error}") from None
+    return [_mount(Volume(*pair, read_only=True)) for pair in secret_mounts(launch, str(directory), SANDBOX_INSIDE)]
 
 
 def _mount(volume: Volume) -> dict[str, Any]:

@@ -99,6 +99,8 @@ def environment_of(
     for name, value in launch.command.env.items():
         if name not in environment.RESERVED:
             result[name] = value
+    if launch.command.secret_uses:
+        result.update(secret_variables(launch))
     result.update(launch.env)
     result.update(extra)
     result[environment.SANDBOX] = sandbox
@@ -116,11 +118,22 @@ def _can_be_set(variables: Mapping[str, str]) -> bool:
     return not ("" in variables or "=" in names or "\0" in names or "\0" in "".join(variables.values()))
 
 
+def secret_variables(launch: LaunchContainer) -> dict[str, str]:
+    """The variables that hold secrets. Raises CommandError for a secret that is not text."""
+    values = {one.name: one.data for one in launch.secrets}
+    try:
+        return {use.variable: values[use.name].decode() for use in launch.command.secret_uses if use.variable}
+    except KeyError as error:
+        raise CommandError(f"secrets: the launch has no value for {error}") from None
+    except UnicodeDecodeError:
+        raise CommandError("secrets: a variable can only hold UTF-8 text; use a file") from None
+
+
 def host_identity(launch: LaunchContainer) -> Reader | None:
-    """The ids on the host of the user of a private launch with an image; None for any other launch or user. The image
+    """The ids on the host of the user of a team's launch with an image; None for any other launch or user. The image
     must not resolve the name, because it could map it to root. Raises CommandError."""
     user, _, group = launch.command.user.partition(":")
-    if not (launch.private and launch.command.image and user and os.geteuid() == 0):
+    if not (launch.is_of_a_team and launch.command.image and user and os.geteuid() == 0):
         return None
     if user.isdecimal() and group.isdecimal():
         return Reader(int(user), [int(group)])

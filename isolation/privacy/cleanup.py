@@ -1,11 +1,14 @@
-"""Removes the secrets and the exec context of a private container when the agent forgets the container."""
+"""Decides which launches are private, and removes their secrets and exec contexts when the agent forgets them."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from mesos_actor.isolation.containerizer import Containerizer
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
+from mesos_actor.isolation.privacy.probe import hiding_error
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
@@ -16,9 +19,13 @@ from mesos_actor.protocol.ports import Outlet
 
 
 class PrivacyCleanup:
-    """Wraps a containerizer. It is no isolator, because an agent with isolators cleans up every task on a thread."""
+    """Wraps a containerizer. It is no isolator, because an agent with isolators cleans up every task on a thread.
+    `trusts_clients`: a launch that only prefers to be private is not."""
 
-    def __init__(self, containerizer: Containerizer, work_dir: Path) -> None:
+    def __init__(self, containerizer: Containerizer, work_dir: Path, trusts_clients: bool = False) -> None:
+        self._work_dir = work_dir
+        #: None until a launch needs to know.
+        self._hides_from_clients = False if trusts_clients else None
         self._inner = containerizer
         self._secrets = SecretFiles(work_dir)
         self._contexts = ExecContexts(work_dir)
@@ -36,6 +43,8 @@ class PrivacyCleanup:
         if principal != LOCAL:
             pass  # the containerizer rejects it
         elif isinstance(message, LaunchContainer):
+            if message.prefers_private and self._may_hide():
+                message = replace(message, private=True)
             if message.private or message.secrets:
                 self._known.add(message.container_id)
         elif isinstance(message, ForgetContainer):
@@ -46,6 +55,15 @@ class PrivacyCleanup:
             for container_id in set(self._secrets.containers()) - self._known:
                 self._remove(container_id)
         self._inner.on_message(sender, cause, principal, message)
+
+    def _may_hide(self) -> bool:
+        if self._hides_from_clients is None:
+            problem = hiding_error(self._work_dir)
+            self._hides_from_clients = not problem
+            if problem:
+                text = f"clients' tasks that run as the agent's user can read its keys: {problem}"
+                self._outlet.log("keys_not_hidden", level="warning", text=text)
+        return self._hides_from_clients
 
     def _remove(self, container_id: ContainerId) -> None:
         self._known.discard(container_id)

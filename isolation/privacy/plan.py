@@ -39,8 +39,11 @@ def with_privacy(
         kept.append(own)
         env[environment.SECRETS] = SECRETS_INSIDE if launch.command.image else own
         if launch.command.image:
-            volume = {"source": own, "within": "", "target": SECRETS_INSIDE, "read_only": True}
-            confine["volumes"] = [*confine.get("volumes", ()), volume]
+            mounts = secret_mounts(launch, own, added.sandbox)
+            volumes = ({"source": source, "within": "", "target": at, "read_only": True} for source, at in mounts)
+            confine["volumes"] = [*confine.get("volumes", ()), *volumes]
+        else:
+            _link_secrets(launch, own, sandbox)
     fields = dict(added.fields)
     if launch.private and not launch.command.image:
         if launch.command.group_volumes:  # they are in the first task's sandbox
@@ -50,8 +53,9 @@ def with_privacy(
         if user_id in (0, os.geteuid()):
             everything = (*hidden, Hidden.of(sandboxes_of(work_dir)), Hidden.of(files.directory()))
             confine = _namespace(confine) | {"hidden": [list(one) for one in everything], "cwd": directory}
-            confine = _with_own_memory(confine | {"kept": list(dict.fromkeys(kept))})
-        elif _may_mount():
+            confine["kept"] = list(dict.fromkeys(kept))
+            confine = _with_own_memory(confine) if launch.is_of_a_team else confine
+        elif launch.is_of_a_team and _may_mount():
             if "cwd" not in confine:
                 fields["chdir"] = directory  # as the task's user: root may not enter a home directory on NFS
             in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
@@ -70,6 +74,23 @@ def _may_mount() -> bool:
     """Whether this process has CAP_SYS_ADMIN, which root lacks in an unprivileged container."""
     status = Path("/proc/self/status").read_text(encoding="ascii", errors="replace")
     return bool(int(status.partition("CapEff:")[2].split()[0], 16) & capabilities.mask_of("agent", ["SYS_ADMIN"]))
+
+
+def secret_mounts(launch: LaunchContainer, directory: str, sandbox_inside: str) -> list[tuple[str, str]]:
+    """The sources and targets of the mounts that show the secrets in `directory` to a container with an image."""
+    files = (use for use in launch.command.secret_uses if use.path)
+    return [
+        (directory, SECRETS_INSIDE),
+        *((f"{directory}/{use.name}", str(Path(sandbox_inside, use.path))) for use in files),
+    ]
+
+
+def _link_secrets(launch: LaunchContainer, directory: str, sandbox: str) -> None:
+    for use in launch.command.secret_uses:
+        if use.path:
+            link = Path(sandbox, directory_name("path", use.path))
+            link.unlink(missing_ok=True)  # left by an agent that died before the launch
+            link.symlink_to(Path(directory, use.name))
 
 
 def _namespace(confine: dict[str, Any]) -> dict[str, Any]:

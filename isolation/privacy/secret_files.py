@@ -60,6 +60,18 @@ class SecretFiles:
         os.chown(own, user_id, -1)
         return own
 
+    def write_for_engine(self, container_id: ContainerId, secrets: Iterable[SecretValue]) -> Path:
+        """Store the secrets of a container whose user only its image knows. The returned directory is readable for all,
+        but only the agent's user and root can reach it. Also raises InvalidInput."""
+        inner = self.write(container_id, (), os.geteuid()) / "files"
+        inner.mkdir()
+        inner.chmod(0o755)
+        for secret in secrets:
+            path = inner / directory_name("secret", secret.name)
+            path.write_bytes(secret.data)
+            path.chmod(0o444)
+        return inner
+
     def remove(self, container_id: ContainerId) -> None:
         """Remove a container's secrets, if it has any."""
         if (directory := self._existing()) is not None:

@@ -66,3 +66,12 @@ class ContainerSpec(Value, frozen=True):
     """The host name inside the container; empty: the agent's, or the one that Docker Engine chooses."""
     dropped_capabilities: Few[Id[str]] = ()
     """Capabilities to remove from Docker's default set, named as in capabilities(7); `ALL` removes all."""
+
+
+class SecretUse(Value, frozen=True):
+    """A variable or a file in which a command also finds one of its secrets. (Mesos: Secret.Reference)"""
+
+    name: Id[str]
+    variable: Id[str] = ""
+    path: Id[str] = ""
+    """A file name in the sandbox or, with an image, any path."""

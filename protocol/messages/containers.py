@@ -44,11 +44,19 @@ class LaunchContainer(Message, frozen=True):
     secrets: tuple[SecretValue, ...] = ()
     closed_ports: tuple[tuple[int, int], ...] = ()
     """Ranges of the host's ports that it may bind only as far as they are in `resources`."""
+    prefers_private: bool = False
+    """Set for a client's container while no table is enforced: make it `private` if the host can. It then has none
+    of the other restrictions of a team's container."""
+
+    @property
+    def is_of_a_team(self) -> bool:
+        """Whether the access table restricts the container."""
+        return self.private and not self.prefers_private
 
     @property
     def team(self) -> str:
         """The principal among which a containerizer shares its bounds; without the access table, all are LOCAL."""
-        return self.principal if self.private else LOCAL
+        return self.principal if self.is_of_a_team else LOCAL
 
     @property
     def tenant(self) -> str:

@@ -25,6 +25,7 @@ from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Tasks, 
 from mesos_actor.protocol.messages.check_values import PURPOSES, Check, CheckStatus
 from mesos_actor.protocol.messages.container_values import ContainerSpec as ContainerSpec
 from mesos_actor.protocol.messages.container_values import PortMapping as PortMapping
+from mesos_actor.protocol.messages.container_values import SecretUse as SecretUse
 from mesos_actor.protocol.messages.container_values import Volume as Volume
 from mesos_actor.protocol.messages.container_values import VolumeMount as VolumeMount
 from mesos_actor.protocol.messages.discovery import Discovery
@@ -132,6 +133,7 @@ class Command(Value, frozen=True):
     """The shared volumes that it uses, and those of its own that it sees elsewhere than at their `path`."""
     secrets: Few[Id[str]] = ()
     """Names of secrets of the task's role. Each is a file in the directory that MESOS_ACTOR_SECRETS names."""
+    secret_uses: Few[SecretUse] = ()
 
     @property
     def image(self) -> str:

@@ -50,7 +50,7 @@ from mesos_actor.protocol.validation.mounts import mounts_error
 from mesos_actor.protocol.validation.network import published_error
 from mesos_actor.protocol.validation.output_limit import output_error
 from mesos_actor.protocol.validation.rlimits import rlimits_error
-from mesos_actor.protocol.validation.secrets import secrets_error
+from mesos_actor.protocol.validation.secrets import secret_uses_error, secrets_error
 from mesos_actor.protocol.validation.uris import uri_error
 
 MAX_DEMAND_PARTS = 10_000
@@ -246,7 +246,9 @@ def command_error(command: Command, whose: str) -> str | None:
             return f"{whose} has a NUL character in the environment variable {shown(name)}"
     if command.user and not _USER(command.user):
         return f"{whose} has an invalid 'user' {shown(command.user)}: give the name of a Unix user"
-    if command.secrets and (problem := secrets_error(command.secrets)):
+    if (command.secrets or command.secret_uses) and (
+        problem := secrets_error(command.secrets) or secret_uses_error(command)
+    ):
         return f"{whose} has invalid 'secrets': {problem}"
     if problem := _cwd_error(command.cwd):
         return f"{whose} has an invalid working directory: {problem}"

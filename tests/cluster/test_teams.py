@@ -14,8 +14,12 @@ from pathlib import Path
 
 import pytest
 
+import mesos_actor
 from mesos_actor.apps.gateway.credentials import create_secret
-from mesos_actor.transport.security import user_key
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
+from mesos_actor.runtime.client import new_id, order
+from mesos_actor.transport.security import create_client_key, user_key
 from tests.apps.gateway.test_tls import make_certificate
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 
@@ -113,20 +117,42 @@ def check_what_a_task_reaches(cluster: Cluster) -> None:
 def check_tls(cluster: Cluster) -> None:
     headers = {"Authorization": f"Bearer {create_secret(cluster.key_dir / 'authorized', 'lars')}"}
     context = ssl.create_default_context(cafile=cluster.key_dir / "tls.crt")
-    answers = []
+    answers, agent = [], cluster.ready("host")["agent_http"]
     for client in (
         http.client.HTTPSConnection(cluster.masters, context=context),
         http.client.HTTPConnection(cluster.masters),
+        http.client.HTTPSConnection(agent, context=context),
+        http.client.HTTPConnection(agent),
     ):
-        client.request("GET", "/frameworks", headers=headers)
+        client.request("GET", "/state", headers=headers)
         with client.getresponse() as response:
             body = response.read()
             answers.append((response.status, b'"lab"' in body, b'"ads"' in body))
         client.close()
-    assert answers == [(200, True, False), (400, False, False)]
+    assert answers == [(200, True, False), (400, False, False)] * 2
+
+
+def check_keys_without_a_table(cluster: Cluster) -> None:
+    """Only the cluster's own tasks read its key. A client's nested calls use the client's key, from its secrets."""
+    key = cluster.key_dir / "cluster.key"
+    assert key.read_text() in cluster.ok("run", "--", "cat", str(key))
+    (own := cluster.key_dir / "authorized" / "nina.pub").write_text(create_client_key(nina := cluster.key_dir / "nina"))
+    shutil.copy(cluster.key_dir / "cluster.pub", nina)
+    for name in ("client.key", "cluster.pub"):
+        secret = PutSecret(new_id(), Role("*"), SecretValue(name, (nina / name).read_bytes()))
+        order(cluster.masters, str(nina), False, LIMIT_S, secret)
+
+    def nested() -> tuple[bool, int]:
+        with mesos_actor.ClusterExecutor() as inner:
+            return key.exists(), inner.submit(pow, 2, 5).result()
+
+    with mesos_actor.ClusterExecutor(cluster.masters, key_dir=nina, secrets=["client.key", "cluster.pub"]) as outer:
+        assert outer.submit(nested).result(LIMIT_S) == (False, 32)
+    own.unlink()
 
 
 def test_three_teams_are_set_up_by_the_guide_and_kept_apart(teams: Cluster) -> None:
+    check_keys_without_a_table(teams)
     follow_the_guide(teams)
     check_what_a_task_reaches(teams)
     if HAS_TLS:

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from mesos_actor.actors.gateway_parts.conversion.secret_translation import is_secret_volume
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import (
     UNLIMITED,
@@ -43,7 +44,9 @@ def in_container(command: Command, info: Json) -> Command:
     spec = ContainerSpec(
         image=own.get("image" if docker else "name", ""),
         type="docker" if docker else "",
-        volumes=tuple(volume_of(one) for one in info.get("volumes", ()) if _group_volume_of(one) is None),
+        volumes=tuple(
+            volume_of(one) for one in info.get("volumes", ()) if not (_group_volume_of(one) or is_secret_volume(one))
+        ),
         network=network,
         ports=ports,
         pull="always" if own.get("force_pull_image") else "missing",
@@ -148,8 +151,6 @@ def ignored_fields(task: Json) -> str:
     """Return the names of a valid TaskInfo's fields that have no effect; never their values, which may be secret."""
     launched = task.get("executor", task)
     found = ["the task's container"] if "executor" in task and "container" in task else []
-    if any("secret" in one for one in launched["command"].get("environment", {}).get("variables", ())):
-        found.append("environment.secret")
     if container := launched.get("container"):
         docker = container.get("docker", {})
         found += [f"linux_info.{name}" for name in _ignored_linux_fields(container.get("linux_info", {}))]

@@ -16,6 +16,7 @@ import msgspec
 from mesos_actor.actors.gateway_parts.conversion.check_translation import CHECK_REASONS, check_of, check_status_json
 from mesos_actor.actors.gateway_parts.conversion.container_translation import in_container
 from mesos_actor.actors.gateway_parts.conversion.discovery import discovery_of
+from mesos_actor.actors.gateway_parts.conversion.secret_translation import with_secrets
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
 from mesos_actor.protocol.messages.values import (
@@ -299,7 +300,7 @@ def command_of(info: Json, container: Json | None) -> Command:
         uris=tuple(uri_of(one) for one in info.get("uris", ())),
         user=info.get("user", ""),
     )
-    return command if container is None else in_container(command, container)
+    return with_secrets(command if container is None else in_container(command, container), info, container or {})
 
 
 def uri_of(info: Json) -> Uri:

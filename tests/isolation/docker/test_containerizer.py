@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -33,7 +34,8 @@ from mesos_actor.protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, TaskLimits, Uri, Volume
+from mesos_actor.protocol.messages.secrets import SecretValue
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, TaskLimits, Uri, Volume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.docker.pretended_engine import PretendedContainer, PretendedEngine
 from tests.isolation.test_conformance import *  # noqa: F403 - the same promises, kept by this one too
@@ -114,6 +116,29 @@ def test_forgotten_container_is_removed_from_the_engine(
     bench.send(ForgetContainer(A))
 
     bench.until(lambda: not engine.containers, "the removal")
+
+
+def test_secrets_are_mounted_from_memory_for_any_user_of_the_image(
+    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
+) -> None:
+    uses = (SecretUse("db", variable="DB"), SecretUse("db", path="conf/password"))
+    launch = make_launch(A, Command(("true",), secrets=("db",), secret_uses=uses))
+    bench.send(msgspec.structs.replace(launch, secrets=(SecretValue("db", b"swordfish"),)))
+    bench.expect(ContainerExited, A)
+
+    parameters = only(engine).parameters
+    mounts = {one["Target"]: Path(one["Source"]) for one in parameters["HostConfig"]["Mounts"] if one["ReadOnly"]}
+    directory = mounts["/run/secrets"]
+    try:
+        assert mounts["/mnt/mesos/sandbox/conf/password"].read_bytes() == b"swordfish"
+        assert [one.stat().st_mode & 0o777 for one in (directory.parent, directory, directory / "db")] == [
+            0o700,
+            0o755,
+            0o444,
+        ]
+        assert {"DB=swordfish", "MESOS_ACTOR_SECRETS=/run/secrets"} <= set(parameters["Env"])
+    finally:
+        shutil.rmtree(directory.parents[1])
 
 
 def test_standard_input_arrives_once_and_in_order(  # type: ignore[no-redef]

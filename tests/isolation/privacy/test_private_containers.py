@@ -15,6 +15,7 @@ import pytest
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.isolation.privacy import cleanup
 from mesos_actor.isolation.privacy.cleanup import PrivacyCleanup
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
@@ -24,7 +25,7 @@ from mesos_actor.protocol.messages.containers import (
     LaunchContainer,
 )
 from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, Uri
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.test_teams import can_hide
 from tests.isolation.benches import RealBench
@@ -100,6 +101,29 @@ def test_a_task_has_its_sandbox_and_secrets_and_nothing_else_of_the_agent(
     assert (bench.work_dir / "sandboxes" / "f" / second / "made").exists()
     bench.send(ForgetContainer(second))
     assert [path.name for path in (bench.work_dir / "secrets").iterdir()] == [first]
+
+
+def test_a_secret_is_also_in_its_variable_and_file_but_on_no_disk(bench: Bench) -> None:
+    uses = (SecretUse("db", variable="DB"), SecretUse("db", path="password"))
+    command = Command(('test "$DB" = "$(cat password)" && echo ${#DB}',), True, secrets=("db",), secret_uses=uses)
+    name, secrets = ContainerId("c"), (SecretValue("db", b"swordfish"),)
+    bench.send(LaunchContainer(name, FrameworkId("f"), command, Resources(), private=True, secrets=secrets))
+
+    assert bench.output(name) == "9\n"
+    files = (path for path in bench.work_dir.rglob("*") if path.is_file() and not path.is_symlink())
+    assert not [path for path in files if b"swordfish" in path.read_bytes()]
+
+
+@pytest.mark.parametrize(("problem", "found"), [(None, ""), ("no namespaces", "the key")])
+def test_a_clients_task_is_private_without_a_table_if_the_host_can(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, problem: str | None, found: str
+) -> None:
+    if problem is not None:
+        monkeypatch.setattr(cleanup, "hiding_error", lambda _: problem)
+    command = Command(("cat", f"{bench.keys}/key"))
+    bench.send(LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), prefers_private=True))
+
+    assert bench.output(ContainerId("c")) == found
 
 
 def start(bench: Bench, name: str, command: Command) -> ContainerId:

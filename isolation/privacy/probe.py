@@ -1,0 +1,43 @@
+"""Finds out whether this host lets the agent hide directories from a task of the agent's own user."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import mesos_actor
+
+TIMEOUT_S = 10.0
+
+
+def hiding_error(directory: Path) -> str:
+    """Try to hide `directory` in a new process. Returns why the host refuses that; empty if it does not, or if the
+    trial itself fails, so that doubt does not expose the keys."""
+    packages = str(Path(mesos_actor.__file__).parents[1])
+    program = f"import sys; sys.path.append({packages!r}); from {__name__} import main; main()"
+    try:
+        command = [sys.executable, "-I", "-S", "-c", program, str(directory)]
+        return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False).stdout.strip()
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+
+
+def main() -> None:
+    """Take the steps of a private launch (plan.py) for the directory in `sys.argv[1]`, and print what fails."""
+    from mesos_actor.isolation.confinement import entry
+    from mesos_actor.isolation.launcher.spawn import SpawnError
+
+    found, user_id, group_id = Path(sys.argv[1]).stat(), os.geteuid(), os.getegid()
+    fields: dict[str, Any] = {"hidden": [[sys.argv[1], found.st_dev, found.st_ino]], "kept": [], "no_new_privs": True}
+    if user_id:
+        maps = {"uid_map": [[user_id, user_id, 1]], "gid_map": [[group_id, group_id, 1]]}
+        fields |= {"namespaces": ["user", "mount"], "landlock": "optional", **maps}
+    else:
+        fields |= {"namespaces": ["mount"], "landlock": "required"}
+    try:
+        entry.enter(fields)
+    except SpawnError as error:
+        print(error.text)

@@ -46,7 +46,7 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.raft import operator_requests
-from mesos_actor.raft.command_rules import entry_error, needed_version
+from mesos_actor.raft.command_rules import entry_error
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.log import write_identity
 from mesos_actor.raft.node_settings import NodeSettings
@@ -56,7 +56,7 @@ from mesos_actor.raft.registry_state import Applied
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.room import RETRY_US, Disks, Room
 from mesos_actor.raft.snapshot_writer import SnapshotWriter
-from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Result, encode_proposal
+from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
 
 PEER_MESSAGES = (RequestVote, Vote, AppendEntries, Appended, InstallChunk, ChunkTaken, TakeOver, Hello)
 ACCEPTS: Mapping[type[Message], Sender] = {
@@ -386,14 +386,7 @@ class RegistryPort:
             text = f"{len(self._pending)} proposals wait, or the lead is being given away; ask again"
             self._refuse(sender, message.operation_id, "full", text)
         else:
-            proposal = Proposal(
-                message.operation_id,
-                message.term,
-                message.command,
-                message.request_id,
-                min(replica.members.version, needed_version(message.command)),
-                message.principal,
-            )
+            proposal = proposal_of(message, replica.members.version)
             data = encode_proposal(proposal)
             if problem := entry_error(proposal.command, proposal.version, len(data)):
                 self._refuse(sender, message.operation_id, "invalid", problem)

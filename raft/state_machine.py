@@ -20,15 +20,18 @@ from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.ids import OperationId, Principal, Term
 from mesos_actor.protocol.messages.registry import (
     AnyClusterRecord,
+    AppendAudit,
     ClusterRecords,
     Command,
     FoundCluster,
+    Propose,
     ReplaceMember,
     key_of,
     read_key,
 )
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.raft import registry_state as registry
+from mesos_actor.raft.command_rules import needed_version
 from mesos_actor.raft.registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
@@ -63,6 +66,8 @@ class Proposal(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The newest version that every master can read. Its rules apply to this and all later commands."""
     principal: Principal = LOCAL
     """As in Propose."""
+    audit: AppendAudit | None = None
+    """As in Propose. It is applied first, whatever becomes of the command, and is not among the outcome's records."""
 
 
 class CommandOutcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -105,6 +110,15 @@ _ENCODER = msgspec.msgpack.Encoder()
 _PROPOSALS = msgspec.msgpack.Decoder(Proposal)
 _IMAGES = msgspec.msgpack.Decoder(Image)
 _VERSIONS = msgspec.msgpack.Decoder(msgspec.defstruct("Versioned", [("version", int, 1)]))
+
+
+def proposal_of(message: Propose, readable_version: int) -> Proposal:
+    """The log entry for `message`, if every master can read `readable_version`."""
+    audit = message.audit if message.audit and needed_version(message.audit) <= readable_version else None
+    version = min(readable_version, max(map(needed_version, filter(None, (message.command, audit)))))
+    return Proposal(
+        message.operation_id, message.term, message.command, message.request_id, version, message.principal, audit
+    )
 
 
 def encode_proposal(proposal: Proposal) -> bytes:
@@ -158,11 +172,13 @@ class RegistryStateMachine:
         if known and number < next(iter(known)) and len(known) >= MAX_OUTCOMES:
             text = "This operation was proposed so long ago that its outcome is forgotten"
             return Result(proposal.operation_id, NotApplied("expired", text))
+        if proposal.audit is not None:
+            self._use_version(proposal.version)
+            registry.apply(self.state, proposal.audit)
         fulfilled = self._requests.get(proposal.request_id)
         if fulfilled is not None:
             return Result(proposal.operation_id, self._again(fulfilled))
-        if proposal.version > self.state.version:
-            self.state.raise_version(proposal.version)
+        self._use_version(proposal.version)
         outcome = registry.apply(self.state, proposal.command, proposal.principal)
         if isinstance(outcome, Applied):
             kept = CommandOutcome(tuple(key_of(record) for record in outcome.records), outcome.removed)
@@ -175,6 +191,10 @@ class RegistryStateMachine:
             if len(self._requests) > MAX_REQUESTS:
                 self._requests.popitem(last=False)
         return Result(proposal.operation_id, outcome)
+
+    def _use_version(self, version: int) -> None:
+        if version > self.state.version:
+            self.state.raise_version(version)
 
     def _remember(self, client: str, number: int, kept: CommandOutcome) -> None:
         mine = self._clients.setdefault(client, OrderedDict())

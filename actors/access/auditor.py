@@ -1,6 +1,7 @@
 """Writes an audit line for every order that the leader receives.
 
-The line is proposed to the registry before the order's handler runs, and again with the answer. The answer is found
+The line is proposed to the registry before the order's handler runs, and again with the answer. An order that
+changes the registry also carries its line in the same log entry. The answer is found
 among the leader's outgoing messages by its operation id, so handlers need no code for the audit.
 """
 
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
-from mesos_actor.actors.master_parts.proposals import Operation
+from mesos_actor.actors.master_parts.proposals import Operation, Request
 from mesos_actor.actors.master_parts.registry_client import RegistryClient
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
@@ -53,13 +54,18 @@ class Auditor:
         """(sender, operation) -> the hash of an unanswered order's text, and its line; oldest first."""
         self._writes: Counter[str] = Counter()
         self._count = 0
+        registry.audit_of = self._audit_of
+
+    def _audit_of(self, request: Request) -> AppendAudit | None:
+        known = self.open.get((request.sender, getattr(request.message, "operation_id", OperationId(""))))
+        return AppendAudit(known[1].principal, (known[1],)) if known is not None and self._is_replicated else None
 
     def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
         self._is_replicated = settings.event_write_delay_ms > 0
 
     def begin(self, ctx: Context, sender: Address, order: Message, text: str, source: str, urgent: bool) -> None:
         """Add the line of an order, unless it is the retry of an unanswered one. `urgent`: propose the line even while
-        an earlier write is in flight, so that it precedes the order's own command in the registry's log."""
+        an earlier write is in flight, so that an order that does not change the registry is soon on record."""
         key = (sender, getattr(order, "operation_id", OperationId("")))
         principal = "executor" if ctx.principal.startswith("executor:") else ctx.principal  # they are countless
         known = self.open.get(key)

@@ -83,32 +83,30 @@ class Account:
             amount, change = sign * vector[meter.place], 0
             while meter is not None:
                 meter.consumed = consumed = meter.consumed + amount
-                below = meter.below
-                if change:
-                    meter.below = below = below + change
-                if consumed + below >= meter.limit:
+                if meter.headroom or amount <= 0:
+                    meter.below = below = meter.below + change
+                    if consumed + below >= meter.limit:
+                        has_room = False
+                    headroom = meter.guarantee - consumed
+                    if headroom < below:
+                        headroom = below
+                    change = headroom - meter.headroom
+                    meter.headroom = headroom
+                elif consumed >= meter.limit:  # nothing is kept here or below, and more consumption keeps it so
                     has_room = False
-                headroom = meter.guarantee - consumed
-                if headroom < below:
-                    headroom = below
-                change = headroom - meter.headroom
-                meter.headroom = headroom
                 meter = meter.parent
         return has_room
-
-    def take(self, vector: Vector) -> bool:
-        """Charge `vector` if there is clearly room for it. False: nothing was charged, and `room` must decide."""
-        if self.charge(vector):
-            return True
-        self.charge(vector, -1)
-        return False
 
     def admits(self, vector: Vector) -> bool:
         """Whether there is room for all of `vector`, which is unreserved, and for some of every kind."""
         for meter in self.meters:
-            room = meter.room()
-            if not room or room < vector[meter.place]:
-                return False
+            amount = vector[meter.place]
+            for outer in meter.chain:
+                if outer.consumed + outer.below + amount >= outer.limit:  # only then can the room be too small
+                    room = meter.room()
+                    if not room or room < amount:
+                        return False
+                    break
         return True
 
     def room(self, zero: Vector, reserved_for: str = "*") -> list[int]:
@@ -156,6 +154,14 @@ class QuotaBook:
     def set_totals(self, totals: Vector) -> None:
         for meter in self.root.meters:
             meter.limit = totals[meter.place]
+
+    def hand_over(self, agent: str, account: Account, vector: Vector) -> bool:
+        """Note that a framework of `account` now holds `vector` on the agent, if that is exactly the agent's idle
+        consumption, and the account's own. No meter changes then. False: nothing was done."""
+        if self._idle.get(agent) != ((account, vector),):
+            return False
+        del self._idle[agent]
+        return True
 
     def set_idle(self, agent: str, charges: Charges) -> None:
         """Replace the consumption on an agent that no framework holds: free reservations, which their roles consume,

@@ -105,7 +105,7 @@ class OwedRoles:
 
     def __init__(self, book: QuotaBook, tree: RoleTree) -> None:
         self._tree = tree
-        self._order: list[tuple[int, str, RoleNode, Account]] = sorted(
+        self.order: list[tuple[int, str, RoleNode, Account]] = sorted(
             (node.entry[0], node.path, node, account)
             for account in book.guaranteed
             if (node := tree.roles.get(account.role)) is not None and node.entry is not None and account.is_owed()
@@ -113,20 +113,23 @@ class OwedRoles:
 
     def first(self) -> RoleMember | None:
         """The client who is next: of an owed role if there is one. Positions that offers changed are corrected here."""
-        order = self._order
+        order = self.order
         while order:
             key, path, node, account = order[0]
             entry = node.entry
-            if entry is not None and entry[0] == key and account.is_owed():
-                return self._tree.first(node)
-            del order[0]
             if entry is not None and entry[0] != key:
+                del order[0]
                 insort(order, (entry[0], path, node, account))
+            elif entry is not None and account.is_owed():
+                client = node.order[0][3]
+                return client if isinstance(client, RoleMember) else self._tree.first(node)
+            else:
+                del order[0]
         return self._tree.first()
 
     def walk(self) -> Iterator[RoleMember]:
         """Yield the clients of the owed roles in order."""
         self.first()
-        for _, _, node, account in self._order:
+        for _, _, node, account in self.order:
             if account.is_owed():
                 yield from self._tree.walk(node)

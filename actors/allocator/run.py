@@ -40,24 +40,24 @@ def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) 
     if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
         rng.shuffle(candidates)
     offers, starving = this.offers, this.starving
-    first = state.tree.first if this.owed is None else this.owed.first
+    first = state.tree.first
+    owed, first_owed = ([], first) if this.owed is None else (this.owed.order, this.owed.first)
     move, still_open = state.tree.move, state.open
     has_rules = bool(state.offer_limit.is_set or this.ranks or state.claims)
     for pool in candidates:
-        client = first()
+        client = first_owed() if owed else first()
         if client is None:
             break
-        if (
-            pool.is_plain
-            and not (client.filters or client.wanted or starving or has_rules)
-            and (client.account is None or client.account.take(pool.free_vector))
-        ):
+        if not pool.is_plain or client.filters or client.wanted or starving or has_rules:
+            this.visit(pool)
+        elif client.account is None or client.account.charge(pool.free_vector):
             # Fast path: the result of `visit` for nearly every agent of a large run, without its checks.
             resources, vector = pool.take_all(client)
             move(client, vector, 1)
             del still_open[pool]
             offers.append(Allocation(client.framework_id, pool.agent_id, client.role, resources))
-        else:
+        else:  # the quotas may leave less than all of it
+            client.account.charge(pool.free_vector, -1)
             this.visit(pool)
     this.finish(candidates)
     return offers
@@ -147,7 +147,7 @@ class _Run:
                 state.tree.enter(client)
         self._may_park = False
         for pool in candidates if self._without_room else ():
-            if not pool.is_plain:
+            if not pool.is_plain and pool in state.open:
                 self.visit(pool, only_reserved=True)
         state.runs += bool(self.offers)
 
@@ -158,7 +158,7 @@ class _Run:
             yield claim.client
         yield from self.starving
         if pool.is_plain or (not only_reserved and state.is_allocatable(pool.unreserved_vector())):
-            if self.owed is not None:
+            if self.owed is not None and self.owed.order:
                 yield from self.owed.walk()
             yield from state.tree.walk()
         else:

@@ -275,12 +275,17 @@ class AllocatorState:
     def grant(self, pool: AgentPool, client: RoleMember, bundle: Bundle, counts: list[int] | None = None) -> None:
         """Allocate `bundle`, which must be free, to `client` for an offer. `counts` are its tasks of a gang."""
         resources, vector = bundle
+        book, account = self.book, client.account
         pool.take(client, resources, vector)
-        self.tree.charge(client, vector, 1)
-        if self.book is not None and not pool.is_plain and (roles := resources.roles()) != {"*"}:
+        if book is None or account is None or pool.is_plain or (roles := resources.roles()) == {"*"}:
+            self.tree.charge(client, vector, 1)
+        elif roles == {client.role} and book.hand_over(pool.agent_id, account, vector):
+            self.tree.move(client, vector, 1)
+        else:
+            self.tree.charge(client, vector, 1)
             self.count_idle(pool)
             # An ancestor's reservation fills a guarantee, so less must be kept free for it.
-            self.all_dirty |= self.book.is_holding_back and not roles <= {"*", REVOCABLE, client.role}
+            self.all_dirty |= book.is_holding_back and not roles <= {"*", REVOCABLE, client.role}
         if not self.is_allocatable(pool.free_vector):
             del self.open[pool]
         if client.wanted is not None:

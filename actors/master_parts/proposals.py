@@ -13,7 +13,7 @@ import msgspec
 
 from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.registry import Command
+from mesos_actor.protocol.messages.registry import AppendAudit, Command
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 
 MAX_REQUESTS = 16
@@ -32,6 +32,7 @@ class Operation:
     """One pending registry write."""
 
     __slots__ = (
+        "audit",
         "command",
         "deadline_us",
         "operation_id",
@@ -51,6 +52,8 @@ class Operation:
         self.request_id = ""
         """As in Propose."""
         self.principal = LOCAL
+        """As in Propose."""
+        self.audit: AppendAudit | None = None
         """As in Propose."""
         self.requests: list[Request] = []
 

@@ -26,6 +26,7 @@ from mesos_actor.protocol.ids import (
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.registry import (
     AgentRecord,
+    AppendAudit,
     ClusterRecords,
     CollectRecords,
     Command,
@@ -68,6 +69,8 @@ class RegistryClient:
         """The handlers of commits and refusals; set once all parts of the term exist."""
         self.commit_listeners: list[Callable[[Context, Command, ClusterRecords], None]] = []
         """Called with each committed command and the records that it changed."""
+        self.audit_of: Callable[[Request], AppendAudit | None] = lambda _: None
+        """Returns the audit line of a request that is an order; set by the auditor."""
         self._deposed = deposed
 
     def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
@@ -92,6 +95,7 @@ class RegistryClient:
                     self.replies.refuse(ctx, request.sender, request.message, "full", text)
                 return False
             operation.request_id, operation.proposed_us = request_id, ctx.now_us
+            operation.audit = None if request is None else self.audit_of(request)
             self._send_proposal(ctx, operation)
             self.timers.arm(ctx, "proposals", self.pending.deadline_us)
         if request is not None:
@@ -100,7 +104,12 @@ class RegistryClient:
 
     def _send_proposal(self, ctx: Context, operation: Operation) -> None:
         message = Propose(
-            operation.operation_id, self.term.number, operation.command, operation.request_id, operation.principal
+            operation.operation_id,
+            self.term.number,
+            operation.command,
+            operation.request_id,
+            operation.principal,
+            operation.audit,
         )
         ctx.send(REGISTRY, message)
 

@@ -404,13 +404,15 @@ NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, SetQuotas, AppendA
 class Propose(Message, frozen=True):
     """Commit `command` if `term` is still the leader's. `operation_id` makes retries harmless. `request_id` identifies
     the original request across masters, so it is applied once even if a copy reaches a later leader. The registry
-    authorizes the change for `principal`: the requester, or `local` for the master itself."""
+    authorizes the change for `principal`: the requester, or `local` for the master itself. `audit` is the line of the
+    order that asks for the change. One log entry holds both, unless a master cannot read version 4."""
 
     operation_id: OperationId
     term: Term
     command: Command
     request_id: str = ""
     principal: Principal = Principal("local")
+    audit: AppendAudit | None = None
 
 
 class Committed(Message, frozen=True):

@@ -13,25 +13,35 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.registry import (
+    FIRST_VERSION,
     AccessRecord,
     AppendAudit,
     AuditRecord,
     Committed,
     FrameworkRecord,
     Leading,
+    MarkGone,
     ProposalRefused,
     Propose,
     SetAccess,
+    SetCordon,
+    SetMaintenance,
+    SetQuotas,
+    SetSecret,
+    SetWeight,
 )
 from mesos_actor.protocol.messages.secrets import PutSecret
 from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.simulation.world.trace import Event
 
 MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""
+ORDERED = (MarkGone, SetAccess, SetCordon, SetMaintenance, SetQuotas, SetSecret, SetWeight)
+"""The commands that a principal gets only by an order."""
 
 
 class KnowsTheRules(ClusterInvariant):
@@ -116,42 +126,40 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
 
 
 class OrdersAreAuthorizedAndAudited(KnowsTheRules):
-    """An operator's command is committed only for a principal with a right, and after the order's audit line."""
+    """An operator's command is committed only for a principal with a right, and never without the order's audit line.
+    The exception is a registry that is older than the audit log, because not all masters are known to read it."""
 
     name = "orders-are-authorized-and-audited"
     looks_at = (*KnowsTheRules.looks_at, Propose, ProposalRefused)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
-        self._proposals: dict[str, Propose] = {}
-        #: (term, principal) of the committed audit lines
-        self._audited: set[tuple[int, str]] = set()
-        self._log_is_behind = False
+        #: operation -> its proposal, its master, and whether that could write audit lines then
+        self._proposals: dict[str, tuple[Propose, SimMaster, bool]] = {}
 
     def look(self, event: Event) -> None:
         message = event.message
         if isinstance(message, Propose) and self.sim.is_master(event.host) and event.sender == "/master":
-            if message.request_id or isinstance(message.command, AppendAudit):
-                self._proposals[message.operation_id] = message
-        elif isinstance(message, ProposalRefused) and (refused := self._proposals.pop(message.operation_id, None)):
-            # The disk is full, or the version of a master is not known yet.
-            is_deposed = message.reason in ("not-leading", "stale-term")
-            self._log_is_behind |= isinstance(refused.command, AppendAudit) and not is_deposed
-        elif isinstance(message, Committed):
-            lines = (line for one in message.records if isinstance(one, AuditRecord) for line in one.lines)
-            self._audited.update((line.position[0], line.principal) for line in lines)
-            proposal = self._proposals.pop(message.operation_id, None)
-            if proposal is not None and proposal.request_id:
-                self._judge(proposal)
+            if message.request_id or (message.principal != LOCAL and isinstance(message.command, ORDERED)):
+                master = next(one for one in self.sim.masters if one.name == event.host)
+                is_auditable = master.up and master.replica.members.version >= FIRST_VERSION[AppendAudit]
+                is_auditable = is_auditable and master.actor.settings.event_write_delay_ms > 0
+                self._proposals.setdefault(message.operation_id, (message, master, is_auditable))
+        elif isinstance(message, ProposalRefused):
+            self._proposals.pop(message.operation_id, None)
+        elif isinstance(message, Committed) and (proposal := self._proposals.pop(message.operation_id, None)):
+            self._judge(*proposal)
         super().look(event)
 
-    def _judge(self, proposal: Propose) -> None:
-        who, kind, master = proposal.principal, type(proposal.command).__name__, self.sim.leading()
+    def _judge(self, proposal: Propose, master: SimMaster, is_auditable: bool) -> None:
+        who, kind = proposal.principal, type(proposal.command).__name__
         if who not in TRUSTED and isinstance(proposal.command, SetAccess) and not self.has(who, "all"):
             self.fail(f"{who!r} has changed the access table")
-        is_replicated = master is not None and master.settings.event_write_delay_ms and not self._log_is_behind
-        if is_replicated and (proposal.term, who) not in self._audited:
-            self.fail(f"{kind} of {who!r} was committed without an audit line")
+        if is_auditable and master.up:
+            stored = master.replica.machine.state.tables[AuditRecord].get(who, AuditRecord(who, ()))
+            line = proposal.audit.lines[0] if proposal.audit else None
+            if line is None or all((one.position, one.order) != (line.position, line.order) for one in stored.lines):
+                self.fail(f"{kind} of {who!r} was committed without its audit line")
 
 
 class SecretsStaySecret(ClusterInvariant):

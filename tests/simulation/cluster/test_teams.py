@@ -119,6 +119,18 @@ def test_a_hostile_team_gains_nothing_through_crashes(seed: int) -> None:
     assert sim.leader.cluster.access.table.rules == RULES and list(sim.leader.cluster.secrets.records) == ["ads/token"]
 
 
+def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
+    sim = teams()
+    sim.masters[0].host.fill_disk(True)
+    sim.run(5)
+    assert ask(sim, "olga", CordonAgent(ID, task_of(sim, "ads").agent_id, "cordon")).ok
+    sim.masters[0].crash()
+    sim.masters[0].start()
+    sim.until(lambda: sim.leading() is not None)
+
+    assert [line.order.split()[0] for line in sim.leader.cluster.audit.stored["olga"]] == ["CordonAgent"]
+
+
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "invariant"),
     [
@@ -130,7 +142,7 @@ def test_a_hostile_team_gains_nothing_through_crashes(seed: int) -> None:
         (Access, "has", lambda *_: True, "orders-are-authorized|nobody-acts|teams-see|sandboxes-are|tasks-run-as"),
         (SecretStore, "seal", lambda _self, _path, data: data, "secrets-stay-secret: .* Propose"),
         (SecretStore, "resolve", lambda *given: given[3].update(token=TOKEN), "secrets-stay-secret: .* of another"),
-        (Auditor, "_write", lambda *_: None, "orders-are-authorized-and-audited: .* audit line"),
+        (Auditor, "_audit_of", lambda *_: None, "orders-are-authorized-and-audited: .* audit line"),
     ],
 )
 def test_a_planted_bug_is_found(

@@ -235,7 +235,8 @@ class Framework(Callbacks):
     ) -> None:
         """Launch tasks on offers of several agents, all or none; a `Launch` is a task group. If one is not RUNNING
         after `start_timeout_s`, is unreachable, or ends other than FINISHED, the others are killed. To get the offers
-        together, declare a `Demand` with `gang=True`.
+        together, declare a `Demand` with `gang=True`. Commands get their ranks, in this order, and the addresses of all
+        as MESOS_ACTOR_GANG_* (docs/quotas.md).
 
         Raises LocalError for two offers of one agent, a task id that is in use, or more than 500 tasks.
         """

@@ -58,6 +58,15 @@ EXECUTOR_TOKEN = "MESOS_EXECUTOR_AUTHENTICATION_TOKEN"
 SECRETS = "MESOS_ACTOR_SECRETS"
 """The directory with one file for each of the command's secrets. Absent if it has none."""
 
+GANG_RANK, GANG_SIZE = "MESOS_ACTOR_GANG_RANK", "MESOS_ACTOR_GANG_SIZE"
+"""This task's number in its gang, from 0, and the number of the gang's tasks. The master sets these and the next."""
+
+GANG_LOCAL_RANK, GANG_LOCAL_SIZE = "MESOS_ACTOR_GANG_LOCAL_RANK", "MESOS_ACTOR_GANG_LOCAL_SIZE"
+"""The same among the gang's tasks on this agent."""
+
+GANG_HOSTS, GANG_PORTS = "MESOS_ACTOR_GANG_HOSTS", "MESOS_ACTOR_GANG_PORTS"
+"""For each rank, separated by commas: its agent's IP address or name, and its lowest port if every rank has one."""
+
 RESERVED = frozenset(
     {
         AGENT_ADDRESS,

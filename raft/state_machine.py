@@ -115,7 +115,7 @@ _VERSIONS = msgspec.msgpack.Decoder(msgspec.defstruct("Versioned", [("version", 
 def proposal_of(message: Propose, readable_version: int) -> Proposal:
     """The log entry for `message`, if every master can read `readable_version`."""
     audit = message.audit if message.audit and needed_version(message.audit) <= readable_version else None
-    version = min(readable_version, max(map(needed_version, filter(None, (message.command, audit)))))
+    version = min(readable_version, max(needed_version(message.command), needed_version(audit) if audit else 1))
     return Proposal(
         message.operation_id, message.term, message.command, message.request_id, version, message.principal, audit
     )

@@ -73,6 +73,22 @@ class RoleTree:
         for node in sorted(outer, key=_rank):
             yield from self.walk(node)
 
+    def is_behind(self, client: RoleMember, vector: Vector) -> bool:
+        """Whether the client competes with others, and `vector` would not put it or one of its roles ahead of all
+        that compete with it."""
+        node: Node = client
+        has_rivals = False
+        while (group := node.parent) is not None:
+            if len(group.order) > 1:
+                key = max(map(mul, map(add, node.amounts, vector), self._factors))
+                if isinstance(node, Group):
+                    key = (key << WEIGHT_SHIFT) // node.weight_milli
+                if key > group.order[-1][0] or group.order[-1][3] is node:
+                    return False
+                has_rivals = True
+            node = group
+        return has_rivals
+
     def charge(self, client: RoleMember, vector: Vector, picks: int = 0) -> None:
         """Add `vector` to the client's allocation, and `picks` to the number of times it was chosen."""
         if client.account is not None:

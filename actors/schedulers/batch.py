@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import deque
 from collections.abc import Sequence
 
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S, Framework
@@ -123,6 +124,7 @@ class Batch(Framework):
                 why = group.gang_refusal(offer)
                 self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
             return
+        group.ready = deque(sorted(group.ready))  # ranks follow the order of the launch
         parts = [(offer, self.state.place(offer, share)) for offer, share in zip(offers, shares, strict=True)]
         self.decline(offer for offer, tasks in parts if not tasks)
         parts = [(offer, tasks) for offer, tasks in parts if tasks]

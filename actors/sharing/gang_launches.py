@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections import Counter
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.actors.master_parts.tables.offer_table import offers_error
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.sharing.gang_ranks import with_ranks
+from mesos_actor.protocol.ids import host_of
 from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
-from mesos_actor.protocol.messages.scheduler import AcceptGang
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
@@ -32,12 +36,22 @@ class GangLaunches:
             text = f"A gang has at most {MAX_GANG_TASKS} tasks and offers: split it"
             self.replies.refuse(ctx, framework.address, message, "invalid", text)
             return
+        ranked = with_ranks(message.accepts, [self._host_of(accept) for accept in message.accepts])
+        if ranked is not None:
+            message = replace(message, accepts=tuple(ranked))
         refusal = self._refusal(ctx, framework, message, count)
+        if refusal is None and ranked is None:
+            text = "The gang is invalid: its addresses are too long for so many tasks on one agent; spread or split it"
+            refusal = TaskState.ERROR, Reason.TASK_GROUP_INVALID, text
         for accept in message.accepts:
             if refusal is None:
                 self.launches.use(ctx, framework, accept, MAX_GANG_TASKS)
             else:
                 self.launches.refuse(ctx, framework, accept, *refusal)
+
+    def _host_of(self, accept: Accept) -> str:
+        found = self.outstanding.get(accept.offer_ids[0]) if accept.offer_ids else None
+        return "" if found is None else host_of(found.offer.agent_address)
 
     def _refusal(
         self, ctx: Context, framework: FrameworkEntry, message: AcceptGang, count: int

@@ -86,8 +86,11 @@ class Preemption:
         self.pauses: dict[Owner, tuple[int, int]] = {}
         #: waiting client -> when to plan a preemption for it again
         self._retries: dict[RoleMember, int] = {}
-        #: starving client -> when to plan a hold for it
+        #: client that starves or is below its fair share -> when to plan a hold for it
         self._starving: dict[RoleMember, int] = {}
+        #: the clients that were below their fair share at the last look, and when to look again
+        self._behind: list[RoleMember] = []
+        self._behind_until_us = 0
         self._work = 0
         if offers.policy is not None:
             self.state: AllocatorState = offers.policy.state
@@ -151,7 +154,11 @@ class Preemption:
     def _hold(self, ctx: Context, ranges: PriorityRanges) -> None:
         """Start a hold for the client that has starved longest, unless there is one."""
         from_us = ctx.now_us + self.settings.demand_patience_ms * 1_000
-        self._starving = {client: self._starving.get(client, from_us) for client in starving_clients(self.state)}
+        state, starving = self.state, dict.fromkeys(starving_clients(self.state))
+        if ctx.now_us >= self._behind_until_us:
+            self._behind, self._behind_until_us = list(filter(self._is_behind, state.waiting)), ctx.now_us + RETRY_US
+        behind = (client for client in self._behind if client in state.waiting)
+        self._starving = {client: self._starving.get(client, from_us) for client in (*starving, *behind)}
         if any(effort.is_hold for effort in self.efforts.values()) or not self.settings.hold_timeout_ms:
             return
         for client, at_us in sorted(self._starving.items(), key=itemgetter(1)):
@@ -160,6 +167,8 @@ class Preemption:
             self._starving[client], owner = ctx.now_us + RETRY_US, self._owner(client, is_hold=True)
             if client in self.efforts or self._is_paused(ctx, owner) or ranges.is_outranked(client):
                 continue
+            if client not in starving and client.waits_since >= state.runs:
+                continue  # nothing has become free since its last offer
             if sites := self._plan(ctx, client, Planner(self.state, client, evicts=False), self._needs(client, 1)):
                 timeout_us = self.settings.hold_timeout_ms * 1_000 << min(
                     self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS
@@ -167,6 +176,14 @@ class Preemption:
                 self._claim(ctx, _Effort(client, owner, ctx.now_us, timeout_us), sites)
                 ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
                 return
+
+    def _is_behind(self, client: RoleMember) -> bool:
+        """Whether one more task would be within the client's fair share. Such a client may never starve, because it is
+        offered what its own tasks free, and yet never grow, because others' smaller tasks free too little at once."""
+        wanted = client.wanted
+        if wanted is None or wanted.is_gang or not client.holds:
+            return False
+        return any(shape := wanted.smallest()) and self.state.tree.is_behind(client, shape)
 
     def _owner(self, client: RoleMember, is_hold: bool) -> Owner:
         # A principal may use many roles, and there is only one hold for all.

@@ -14,15 +14,17 @@ from mesos_actor.actors.master import Master
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
 from mesos_actor.actors.sharing.consumption import consumption
+from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
+from mesos_actor.protocol.ids import address, host_of
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ContainerUsage, Usage
+from mesos_actor.protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
 from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.ownership import PREEMPTION
 from mesos_actor.protocol.priorities import REVOCABLE_LABEL, priority_of
 from mesos_actor.protocol.resources.bundle import MIB, MILLI, total
 from mesos_actor.protocol.validation.quotas import lineage
-from mesos_actor.simulation.checks.base import MANY, ClusterInvariant
+from mesos_actor.simulation.checks.base import AGENT, MANY, ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
 
@@ -169,6 +171,30 @@ class GangsAreWhole(_OffersInvariant):
                     self.fail(f"{framework_id} is offered {offered} for a gang of {demand.count} times {demand.shape}")
 
 
+class GangsKnowTheirPeers(ClusterInvariant):
+    """A gang's task is told one host for each rank, and runs on that of its own rank."""
+
+    name = "gangs-know-their-peers"
+    looks_at = (AcceptGang, LaunchContainer)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._sizes: dict[tuple[str, str], int] = {}
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, AcceptGang):
+            tasks = [task for one in message.accepts for launch in one.operations for task in launch.tasks]
+            size = len({task.group or task.task_id for task in tasks})
+            self._sizes |= {(message.framework_id, task.task_id): size for task in tasks}
+        elif isinstance(message, LaunchContainer) and self._sizes and event.sender == AGENT:
+            size, env = self._sizes.get((message.framework_id, message.env.get(TASK_ID, "")), 0), message.command.env
+            hosts, rank = env.get(GANG_HOSTS, "").split(","), int(env.get(GANG_RANK, size))
+            here = host_of(address(self.sim.world.hosts[event.host].node, "agent"))
+            if size and not (rank < size == len(hosts) and hosts[rank] == here):
+                self.fail(f"{message.container_id} on {here} is told that it is rank {rank} of {hosts}")
+
+
 class DemandIsServed(_OffersInvariant):
     """A framework whose declared demand fits its quota is passed over in a bounded number of allocations:
     STARVATION_RUNS + 1 for each framework that waits. It is passed over if another gets an offer that it could have
@@ -270,6 +296,7 @@ SHARING: tuple[type[ClusterInvariant], ...] = (
     QuotasHold,
     PreemptionIsJustified,
     GangsAreWhole,
+    GangsKnowTheirPeers,
     DemandIsServed,
     OnlySpareResourcesAreLent,
     LentResourcesReturn,

@@ -64,6 +64,8 @@ OWN_NAMES_ONLY = {
 
 JOINS = {
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",
+    "privacy/secret_files.write_for_engine": "a `directory_name`, in a directory that only the agent can write",
+    "privacy/plan.secret_mounts": "a validated name of a secret, and a target within the container's root",
     "privacy/secret_files.remove": "a `directory_name` in the agent's own directory; `remove_all` follows no link",
     "exec_sessions/target.open_network": "a number in /proc",
     "pipeline/group_volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",

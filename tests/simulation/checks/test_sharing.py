@@ -16,9 +16,11 @@ from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.actors.sharing import gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
 from mesos_actor.actors.sharing.victims import Planner
 from mesos_actor.protocol.ids import ExecutorId, Role
+from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources
@@ -281,6 +283,32 @@ def one_invalid_task_refuses_the_gang() -> None:
     assert not sim.in_use() and not len(sim.leader.offers)
 
 
+def a_gang_is_told_its_ranks() -> None:
+    sim, told = cluster(agents=2, resources="cpus:4;mem:1024;ports:[100-109]"), list[dict[str, str]]()
+    sim.world.listen(
+        LaunchContainer,
+        lambda *event: told.append(next(one for one in event if isinstance(one, LaunchContainer)).command.env),
+    )
+    sidecar = [{"name": "s", "command": ["sleep", "9"], "cpus": 0.1}]
+    assert outcome(sim, submit(sim, 3, 1, gang=True, cpus=1.5, ports=1, sidecar=sidecar), 30) == "finished"
+
+    fields = ("RANK", "SIZE", "LOCAL_RANK", "LOCAL_SIZE")
+    found = sorted("".join(env[f"MESOS_ACTOR_GANG_{field}"] for field in fields) for env in told)
+    assert found in (sorted(ranks.split() * 2) for ranks in ("0302 1312 2301", "0301 1302 2312"))
+    for env in told:
+        rank = env["MESOS_ACTOR_GANG_RANK"]
+        assert env.get("MESOS_ACTOR_INDEX", rank) == rank
+        assert "PORT0" not in env or env["MESOS_ACTOR_GANG_PORTS"].split(",")[int(rank)] == env["PORT0"]
+
+
+def test_a_gang_whose_addresses_do_not_fit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gang_ranks, "MAX_ADDED_BYTES", 5)
+    sim = cluster(agents=2)
+    pair = sim.add_framework(lambda: Pair(1))
+    sim.run(2)
+    assert ["addresses are too long" in status.message for status in pair.statuses] == [True] * 2
+
+
 def test_a_gang_that_does_not_start_in_time_is_killed() -> None:
     sim = cluster(agents=2)
     sim.run(1)
@@ -304,6 +332,20 @@ def test_a_gang_preempts_for_all_of_its_tasks_or_not_at_all() -> None:
 
 
 # -- waiting
+
+
+def test_larger_tasks_reach_their_fair_share_of_gpus() -> None:
+    sim = cluster(agents=2, resources="cpus:4;mem:1024;gpus:4")
+    for seconds in (3.1, 3.7, 4.3, 4.7, 5.3, 5.9, 6.1, 6.7):  # so that two GPUs are seldom free at once
+        submit(sim, 99, seconds, "small", cpus=0.1, gpus=1, max_running=1)
+    sim.run(1)
+    large = submit(sim, 99, 5, "large", cpus=0.1, gpus=2)
+    sim.run(40)
+    counts = []
+    for _ in range(40):
+        sim.run(0.51)
+        counts.append(running(large))
+    assert 1.8 <= sum(counts) / len(counts) <= 2.2
 
 
 def a_large_share_is_not_starved() -> None:
@@ -368,6 +410,7 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
         lambda s, c, pool, offer: [(pool, offer, [])],
     ),
     (one_invalid_task_refuses_the_gang, "gangs-are-whole: .* only", GangLaunches, "_refusal", lambda *_: None),
+    (a_gang_is_told_its_ranks, "gangs-know-their-peers", GangLaunches, "_host_of", lambda *_: "elsewhere"),
     (a_large_share_is_not_starved, "demand-is-served", run, "starving_clients", lambda state: []),
 ]
 

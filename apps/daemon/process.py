@@ -36,7 +36,7 @@ from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line
 from mesos_actor.runtime.config_values import host_and_port, master_addresses
-from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.logs import Level, Log
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.loop_signals import loop_signals
 from mesos_actor.runtime.reserve import REFUSED, Reserve, remedy
@@ -217,7 +217,11 @@ class Daemon:
         if event == "handshakes_failed" and fields.get("count") == 1:
             return
         self._unexplained.discard(node)
-        self.log.event("error", "not_admitted", {"master": node, "text": self._key_advice()}, actor="transport")
+        level: Level = "error"
+        text = self._key_advice()
+        if self.transport is not None and self.transport.keys != self.keys:
+            level, text = "warning", "the keys have changed; if this lasts, copy the same cluster.pub to both hosts"
+        self.log.event(level, "not_admitted", {"master": node, "text": text}, actor="transport")
 
     def _key_advice(self) -> str:
         if self.keys is None:

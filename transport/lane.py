@@ -21,6 +21,8 @@ from mesos_actor.transport.zmq_sockets import MORE, NO_WAIT, Context, Monitor, S
 
 MAX_QUEUED_FRAMES = 64
 """Limit on the frames queued in each direction of a link. Further frames are not sent."""
+MAX_SHARED_FRAMES = 2_048
+"""The same for a link that carries the calls to many actors, whose windows limit the bytes."""
 FRAMES_A_TURN = 16
 """Frames received from one socket before the loop does other work."""
 HANDSHAKE_LIMIT_MS = 5_000
@@ -68,11 +70,11 @@ class _Reader:
         self._socket.close(linger=0)
 
 
-def _link_socket(context: Context, kind: int, max_frame_bytes: int) -> Socket:
+def _link_socket(context: Context, kind: int, max_frame_bytes: int, max_queued_frames: int) -> Socket:
     made = context.socket(kind)
     made.linger = 0
     made.maxmsgsize = max_frame_bytes
-    made.sndhwm = made.rcvhwm = MAX_QUEUED_FRAMES
+    made.sndhwm = made.rcvhwm = max_queued_frames
     made.handshake_ivl = HANDSHAKE_LIMIT_MS
     return made
 
@@ -130,7 +132,7 @@ class LaneListener:
     Raises OSError if it cannot listen.
     """
 
-    _max_spared = 1
+    _max_spared, _max_queued_frames = 1, MAX_QUEUED_FRAMES
 
     def __init__(
         self, host: str, ports: Sequence[int], client_key: str, max_frame_bytes: int, on_frame: Callable[[bytes], None]
@@ -142,7 +144,7 @@ class LaneListener:
         # ZeroMQ admits every key while no ZAP handler is bound, so the handler comes first.
         handler = self._context.socket(zmq.REP)
         handler.bind(ZAP_ADDRESS)
-        router = _link_socket(self._context, zmq.ROUTER, max_frame_bytes)
+        router = _link_socket(self._context, zmq.ROUTER, max_frame_bytes, self._max_queued_frames)
         public, router.curve_secretkey = zmq.curve_keypair()
         router.curve_server = True
         self.key = public.decode()
@@ -182,7 +184,7 @@ class LaneListener:
 class SharedLaneListener(LaneListener):
     """A listener for many clients that share `client_key`. `on_request` gets a frame's connection and the frame."""
 
-    _max_spared = MAX_CLIENT_CONNECTIONS
+    _max_spared, _max_queued_frames = MAX_CLIENT_CONNECTIONS, MAX_SHARED_FRAMES
 
     def __init__(
         self,
@@ -216,10 +218,10 @@ def _bind(router: Socket, host: str, ports: Sequence[int]) -> int:
 class LaneDialer:
     """A client's sockets, one for each named worker. `key` is its public key (Z85)."""
 
-    def __init__(self, max_frame_bytes: int) -> None:
+    def __init__(self, max_frame_bytes: int, max_queued_frames: int = MAX_QUEUED_FRAMES) -> None:
         public, self._secret = zmq.curve_keypair()
         self.key = public.decode()
-        self._max_frame_bytes = max_frame_bytes
+        self._limits = (max_frame_bytes, max_queued_frames)
         self._context: Context | None = None
         self._links: dict[str, _Reader] = {}
 
@@ -230,7 +232,7 @@ class LaneDialer:
         try:
             self._context = self._context or zmq.Context()
             with contextlib.ExitStack() as on_error:
-                dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_frame_bytes))
+                dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, *self._limits))
                 dealer.curve_serverkey = key.encode()
                 own = secret.encode() or self._secret
                 dealer.curve_publickey, dealer.curve_secretkey = zmq.curve_public(own), own

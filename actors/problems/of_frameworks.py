@@ -64,8 +64,9 @@ def _of_fault(
 ) -> Problem:
     name, framework_id = framework.info.name, framework.framework_id
     severity: Severity = "critical" if progress.ready < progress.wanted else "warning"
-    ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, 'copy', 'copies')} ready"
-    copies = counted(fault.count, "copy", "copies")
+    unit = ("actor", "actors") if framework.job is not None and framework.job.kind == "actors" else ("copy", "copies")
+    ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
+    copies = counted(fault.count, *unit)
     logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--framework", framework_id)))
     why = command("why", name if is_name_unique else framework_id)
     problem = partial(Problem, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id)

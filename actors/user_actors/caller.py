@@ -13,6 +13,7 @@ from typing import Protocol
 
 from mesos_actor.actors.user_actors.frames import (
     BATCH_BYTES,
+    MAX_NAMES,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
     LaneAddress,
@@ -30,7 +31,7 @@ FRESH_S = 0.5
 """After a longer silence, calls wait for a sign of life. A call sent to a dead incarnation would end as unknown."""
 FIRST_POLL_S, MAX_POLL_S = 0.2, 1.6
 FIRST_LOOKUP_S, MAX_LOOKUP_S = 0.05, 1.0
-REDIAL_S, MAX_REDIAL_S = 3.0, 48.0
+REDIAL_S, MAX_REDIAL_S = 10.0, 80.0
 """A silent link is dialled again after this time, which doubles so that a large frame can pass a slow link."""
 REPORT_S = 10.0
 """The user is told once about calls that have waited this long for an actor's start or first reply."""
@@ -273,7 +274,7 @@ class Caller:
         channel.waiting.extendleft(reversed(again))
 
     def _look_up(self, channels: list[_Channel], now_s: float) -> None:
-        if due := [channel for channel in channels if now_s >= channel.lookup_s]:
+        if due := [channel for channel in channels if now_s >= channel.lookup_s][:MAX_NAMES]:
             for channel in due:
                 channel.lookup_s = now_s + channel.lookup_wait_s
                 channel.lookup_wait_s = min(MAX_LOOKUP_S, 1.3 * channel.lookup_wait_s)

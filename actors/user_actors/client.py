@@ -29,7 +29,7 @@ HEARTBEAT_S = OWNER_TIMEOUT_S / 12
 ANSWER_US = SECOND_US
 """After this time without an answer, the next master is asked."""
 RETRY_US = 50_000
-"""The delay after a master has said that it, or the supervisor, is not ready."""
+"""The delay after a master has said that it, or the supervisor, is not ready. It grows to 8 times this."""
 SUBMIT_AGAIN_US = 2 * SECOND_US
 """A supervisor that is unavailable this long may have ended, so its job is submitted again."""
 LOOKUP_S = 3.0
@@ -158,7 +158,9 @@ class ClientActor(CallbackActor):
         self._pending: dict[OperationId, _Pending] = {}
         #: The id of the submission in progress, and since when the supervisor is unavailable.
         self._submission, self._unavailable_us = OperationId(""), 0
-        self._has_timer = self._has_heard = False
+        #: When the orders are sent again; 0: there are none.
+        self._repeat_us = self._refusals = 0
+        self._has_heard = False
         self._problem = ""
 
     def order(self, ctx: Context, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
@@ -170,9 +172,14 @@ class ClientActor(CallbackActor):
             self._send(ctx, operation_id)
         elif not self._submission:
             self._submit(ctx)
-        if not self._has_timer:
-            self._has_timer, self._has_heard = True, False
-            ctx.set_timer("repeat", ANSWER_US)
+        if not self._repeat_us:
+            self._has_heard = False
+            self._repeat_in(ctx, ANSWER_US)
+
+    def _repeat_in(self, ctx: Context, delay_us: int) -> None:
+        if not self._repeat_us or ctx.now_us + delay_us < self._repeat_us:
+            self._repeat_us = ctx.now_us + delay_us
+            ctx.set_timer("repeat", delay_us)
 
     def _send(self, ctx: Context, operation_id: OperationId) -> None:
         ctx.send(self._search.current, Instruct(operation_id, self._job, self._pending[operation_id].data))
@@ -189,11 +196,11 @@ class ClientActor(CallbackActor):
             self._search.advance()
         for operation_id in [key for key, one in self._pending.items() if one.deadline_us <= ctx.now_us]:
             self._end_order(ctx, operation_id, Unavailable(self._problem or "the supervisor has not answered"))
-        self._has_timer, self._has_heard = bool(self._pending), False
+        self._repeat_us, self._has_heard = 0, False
         if not self._pending:
             self._submission = OperationId("")
             return
-        ctx.set_timer("repeat", ANSWER_US)
+        self._repeat_in(ctx, ANSWER_US)
         if not self._job or (self._unavailable_us and ctx.now_us - self._unavailable_us > SUBMIT_AGAIN_US):
             self._submit(ctx)
         for operation_id in self._pending if self._job else ():
@@ -212,6 +219,7 @@ class ClientActor(CallbackActor):
         self._has_heard = True
         if isinstance(message, OperationResult) and message.ok:
             self._search.current, self._unavailable_us, self._problem = sender, 0, ""
+            self._refusals = 0
             self._search.found()
             self._on_success(ctx, message)
         elif message.reason in (*ASK_ELSEWHERE, "unavailable", "busy") or self._is_overload(message):
@@ -240,11 +248,13 @@ class ClientActor(CallbackActor):
             for operation_id in self._pending:
                 self._send(ctx, operation_id)
             return
-        self._end_order(ctx, result.operation_id, msgspec.json.decode(result.data, type=list[Location]))
+        answer = msgspec.json.decode(result.data, type=dict[str, list[Location]])
+        self._end_order(ctx, result.operation_id, answer["locations"])
 
     def _again_soon(self, ctx: Context) -> None:
-        self._has_timer = self._has_heard = True
-        ctx.set_timer("repeat", RETRY_US if ctx.now_us - self._unavailable_us < ANSWER_US else 4 * RETRY_US)
+        self._has_heard = True
+        self._repeat_in(ctx, RETRY_US << min(self._refusals // 10, 3))
+        self._refusals += 1
 
     def _end_order(self, ctx: Context, operation_id: OperationId, answer: list[Location] | MesosActorError) -> None:
         self.call(ctx, "on_answer", self._pending.pop(operation_id).on_answer, answer)

@@ -13,8 +13,9 @@ import msgspec
 from mesos_actor.actors.user_actors.api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name
 from mesos_actor.actors.user_actors.caller import Call
 from mesos_actor.actors.user_actors.client import Client
-from mesos_actor.actors.user_actors.codec import Codec, encoded, error_of, name_of
+from mesos_actor.actors.user_actors.codec import Codec, MakeArray, encoded, error_of, name_of
 from mesos_actor.actors.user_actors.frames import (
+    MAX_NAMES,
     MAX_RECORD_BYTES,
     ActorInfo,
     Locate,
@@ -93,14 +94,16 @@ class BaseCluster(abc.ABC):
     Methods that ask the supervisor raise InvalidInput if it refuses, and Unavailable after `timeout_s`.
     """
 
-    def __init__(self, rng: random.Random, timeout_s: float, log: Callable[[str], None], role: str) -> None:
+    def __init__(
+        self, rng: random.Random, timeout_s: float, log: Callable[[str], None], role: str, make_array: MakeArray
+    ) -> None:
         self.on_dead_letter: Callable[[DeadLetter], None] = lambda letter: log(str(letter))
         """Called for each `tell` of this program that has failed. The default logs a warning."""
         self.identity = f"program-{rng.getrandbits(64):016x}"
         self._rng = rng
         self._role = role
         self._timeout_s = timeout_s
-        self._codec = Codec(self)
+        self._codec = Codec(self, make_array)
         self._owns_actors = self._is_closed = False
 
     def spawn(
@@ -129,8 +132,8 @@ class BaseCluster(abc.ABC):
         agents that offer room."""
         if name is None and options.get("detached"):
             raise InvalidInput("detached: no other program could find this group; give it a name")
-        if not 1 <= size <= 1_000:
-            raise InvalidInput(f"size: {size} is not the size of a group; give 1 to 1000")
+        if not 1 <= size <= MAX_NAMES:
+            raise InvalidInput(f"size: {size} is not the size of a group; give 1 to {MAX_NAMES}")
         name = self._new_name(kind) if name is None else name
         return Group(self._spawn(kind, args, [checked_name("name", f"{name}-{n}") for n in range(size)], name, options))
 
@@ -161,17 +164,20 @@ class BaseCluster(abc.ABC):
         """End actors, and wait until they have ended. Their state is deleted, unless `keep_state` keeps it for the next
         actors with their names. Calls that have not started end with NotDelivered."""
         locations = self._order(Stop(self._token(), _names(actors), keep_state=keep_state))
-        stopping = {one.info.task_id for one in locations if not one.is_over}
-        while names := tuple(one.info.name for one in locations if one.info.task_id in stopping and not one.is_over):
+        while names := tuple(one.info.name for one in locations if one.info.state == "stopping"):
             self._pause(0.02)
             locations = self._order(Locate(names))
 
     def close(self) -> None:
-        """Wait up to 10 s for this program's calls, then stop its actors that are not detached. Idempotent."""
+        """Wait up to 10 s for this program's calls, then stop its actors that are not detached. Idempotent. A `with`
+        block that raises does not wait for the calls."""
+        self._close(CLOSE_S)
+
+    def _close(self, wait_s: float) -> None:
         if self._is_closed:
             return
         try:
-            self._drain(CLOSE_S)
+            self._drain(wait_s)
             if self._owns_actors:
                 self._order(Stop(self._token(), owner=self.identity), CLOSE_S)
         finally:
@@ -181,8 +187,8 @@ class BaseCluster(abc.ABC):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, kind: object, *_: object) -> None:
+        self._close(CLOSE_S if kind is None else 0)
 
     # -- for references -----------------------------------------------------------------------------------------------
 

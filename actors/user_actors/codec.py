@@ -13,14 +13,16 @@ from msgspec.msgpack import Decoder, Encoder, Ext
 
 from mesos_actor.actors.user_actors.api import Actor, Group, Handler, Ref, Sender, checked_name
 from mesos_actor.actors.user_actors.errors import ActorCrashed, ActorError, NotDelivered, OutcomeUnknown, Rejected
-from mesos_actor.actors.user_actors.frames import MAX_MESSAGE_BYTES, Outcome
+from mesos_actor.actors.user_actors.frames import MAX_MESSAGE_BYTES, Outcome, encode
 from mesos_actor.protocol.errors import InvalidInput
 
 MAX_CACHED = 1_024
 """Limit on each cache of signatures and decoders."""
-_REF, _GROUP = 1, 2
+_REF, _GROUP, _ARRAY = 1, 2, 3
 """The msgpack extension types."""
 _ARGUMENTS = Decoder(tuple[list[msgspec.Raw], dict[str, msgspec.Raw]])
+_ARRAYS = Decoder(tuple[str, tuple[int, ...], bytes])
+MakeArray = Callable[[str, tuple[int, ...], bytes], Any]
 _ERRORS: dict[Outcome, type[ActorError]] = {
     Outcome.REJECTED: Rejected,
     Outcome.CRASHED: ActorCrashed,
@@ -36,9 +38,13 @@ def _extension(value: Any) -> Any:
         return Ext(_REF, value.name.encode())
     if isinstance(value, Group):
         return Ext(_GROUP, " ".join(member.name for member in value.members).encode())
+    if type(value).__module__ == "numpy" and getattr(getattr(value, "dtype", None), "kind", "O") not in "OV":
+        if type(value).__name__ != "ndarray":
+            return value.item()
+        return Ext(_ARRAY, encode((value.dtype.str, value.shape, value.tobytes())))
     raise TypeError(
         f"{type(value).__name__} cannot be sent; use None, bool, numbers, str, bytes, list, tuple, set, dict, "
-        "datetime, enums, dataclasses, msgspec.Struct, Ref or Group"
+        "datetime, enums, dataclasses, msgspec.Struct, NumPy arrays of numbers, Ref or Group"
     )
 
 
@@ -85,7 +91,8 @@ def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
 class Codec:
     """Decodes values for `sender`, who then holds the references in them. Its methods raise InvalidInput."""
 
-    def __init__(self, sender: Sender) -> None:
+    def __init__(self, sender: Sender, make_array: MakeArray) -> None:
+        self._make_array = make_array
         self._sender = sender
         self._decoder = lru_cache(MAX_CACHED)(self._new_decoder)
         self._plan = lru_cache(MAX_CACHED)(self._new_plan)
@@ -139,9 +146,11 @@ class Codec:
         return [decoders[at] for at in range(count)], [decoders[key] for key in keywords]
 
     def _new_decoder(self, kind: Any) -> Decoder[Any]:
-        return Decoder(kind, ext_hook=self._reference, dec_hook=_unchanged)
+        return Decoder(kind, ext_hook=self._extension, dec_hook=_unchanged)
 
-    def _reference(self, code: int, data: memoryview) -> Any:
+    def _extension(self, code: int, data: memoryview) -> Any:
+        if code == _ARRAY:
+            return self._make_array(*_ARRAYS.decode(data))
         members = [Ref[Any](checked_name("reference", name), self._sender) for name in str(data, "utf-8").split()]
         if code == _GROUP:
             return Group(members)

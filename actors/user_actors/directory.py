@@ -35,6 +35,7 @@ from mesos_actor.actors.user_actors.frames import (
 )
 from mesos_actor.actors.user_actors.state import record_bytes
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_NAMESPACE_BYTES = 8 << 20
@@ -69,6 +70,7 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     agent_id: str = ""
     hostname: str = ""
     executor_id: str = ""
+    executor_resources: Resources = Resources()
     #: What follows the end of the current incarnation, which is being killed. With no incarnation: the final state.
     fate: Literal["", "restart", "stopped", "failed"] = ""
     keeps_state: bool = True
@@ -107,6 +109,9 @@ class Directory:
             if key.startswith(_STATE):
                 name, _, own = key.removeprefix(_STATE).partition("/")
                 self._state[name][own] = record_bytes(key, value)
+        self._codes = {key for key in kept if key.startswith(_CODE)}
+        #: The actors that may be forgotten, in the order of their ends.
+        self._ended: dict[str, None] = {}
         self._addresses: dict[str, LaneAddress] = {}
         self._owners_s = {entry.spec.owner: now_s for entry in self.entries.values() if entry.spec.owner}
         #: Name -> the time before which its next incarnation must not start.
@@ -155,9 +160,12 @@ class Directory:
         needed_bytes = len(names) * (len(spec.arguments) + ENTRY_BYTES) + len(order.code)
         if names and (text := self._room_error(needed_bytes)):
             raise InvalidInput(text)
-        if names and _CODE + code not in self._records:
+        if names:
+            self._codes.add(_CODE + code)
             self._put(_CODE + code, order.code)
         for name in names:
+            self.waits_for.pop(name, None)
+            self._ended.pop(name, None)
             old = self.entries.pop(name, None)
             self._order += 1
             new = Entry(name=name, life=order.token[:8], order=self._order, spec=spec, code=code, modules=order.modules)
@@ -209,8 +217,9 @@ class Directory:
         delayed = (self._not_before_s.get(name, 0) for name, entry in self.entries.items() if not entry.agent_id)
         return min((at_s for at_s in delayed if at_s > now_s), default=None)
 
-    def launch(self, entry: Entry, agent_id: str, hostname: str, executor_id: str) -> None:
-        """Record where the actor's next incarnation runs."""
+    def launch(self, entry: Entry, agent_id: str, hostname: str, executor_id: str, resources: Resources) -> None:
+        """Record where the actor's next incarnation runs. `resources` are those of the executor itself."""
+        entry.executor_resources = resources
         entry.agent_id, entry.hostname, entry.executor_id, entry.is_unconfirmed = agent_id, hostname, executor_id, False
         self.launched[entry.task_id] = entry
         self.waits_for.pop(entry.name, None)
@@ -316,8 +325,9 @@ class Directory:
 
     def _forget_ended(self) -> None:
         ended = [one for one in self.entries.values() if not (one.is_wanted or one.agent_id or self._state[one.name])]
-        for entry in ended[:-MAX_REMEMBERED]:
-            del self.entries[entry.name], self._state[entry.name]
+        self._ended |= dict.fromkeys(one.name for one in ended)
+        for entry in [self.entries[name] for name in list(self._ended)[:-MAX_REMEMBERED]]:
+            del self.entries[entry.name], self._state[entry.name], self._ended[entry.name]
             self.waits_for.pop(entry.name, None)
             if not entry.is_unconfirmed:
                 self._not_before_s.pop(entry.name, None)
@@ -326,8 +336,9 @@ class Directory:
 
     def _drop_unused_code(self) -> None:
         used = {_CODE + one.code for one in self.entries.values() if one.is_wanted or one.agent_id}
-        for key in [key for key in self._records if key.startswith(_CODE) and key not in used]:
+        for key in sorted(self._codes - used):
             self._put(key, None)
+        self._codes &= used
 
     def _location(self, entry: Entry) -> Location:
         name, address = entry.name, self._addresses.get(entry.name)
@@ -339,7 +350,7 @@ class Directory:
             entry.hostname,
             entry.epoch - 1,
             (entry.is_wanted and self.waits_for.get(name)) or entry.reason,
-            entry.task_id,
+            entry.task_id if entry.agent_id else f"{name}.{entry.life}.{entry.epoch - 1}" * (entry.epoch > 1),
             sum(self._state[name].values()),
         )
         return Location(info, entry.life, address)

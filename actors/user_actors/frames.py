@@ -24,6 +24,8 @@ MAX_RECORD_BYTES = 1_000_000
 """Limit on a persisted value, on an actor's code, and on the arguments of its constructor."""
 MAX_KEY_CHARS = 128
 MAX_NAME_CHARS = 100
+MAX_NAMES = 1_000
+"""Limit on the actors that one order names, and thus on a group that is spawned at once."""
 MAX_TEXT_CHARS = 8_000
 """A reason or traceback is cut to this length."""
 LEASE_S = 20.0
@@ -32,6 +34,7 @@ LEASE_S = 20.0
 RestartType = Literal["permanent", "transient", "temporary"]
 Strategy = Literal["one_for_one", "one_for_all", "rest_for_one"]
 Name = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.:@-]*\Z", max_length=MAX_NAME_CHARS)]
+Names = Annotated[tuple[Name, ...], Meta(max_length=MAX_NAMES)]
 Token = Annotated[str, Meta(max_length=300)]
 Blob = Annotated[bytes, Meta(max_length=MAX_RECORD_BYTES)]
 Port = Annotated[int, Meta(ge=1, le=65_535)]
@@ -130,7 +133,7 @@ class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
     """Starts those of the actors that do not run. A repeated `token` changes nothing."""
 
     token: Annotated[str, Meta(pattern=r"^[0-9a-f]{16}\Z")]
-    names: Annotated[tuple[Name, ...], Meta(min_length=1, max_length=1_000)]
+    names: Names
     spec: Spec
     code: Blob
     modules: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,32}\Z")] = ""
@@ -143,7 +146,7 @@ class Stop(Struct, frozen=True, tag="stop", tag_field="do"):
     """Ends the named actors and those of `owner`. A repeated `token` changes nothing."""
 
     token: Token
-    names: tuple[Name, ...] = ()
+    names: Names = ()
     owner: Token = ""
     keep_state: bool = False
 
@@ -151,11 +154,15 @@ class Stop(Struct, frozen=True, tag="stop", tag_field="do"):
 class Locate(Struct, frozen=True, tag="locate", tag_field="do"):
     """Asks for the named actors, or with None for all. Also shows that the program `owner` is alive."""
 
-    names: tuple[Name, ...] | None = None
+    names: Names | None = None
     owner: Token = ""
 
 
-class ActorInfo(Struct, frozen=True, omit_defaults=True):
+class Show(Struct, frozen=True, tag="show", tag_field="do"):
+    """Asks for every `ActorInfo`. Unlike a `Location`, it has no key, so the right to read the job suffices."""
+
+
+class ActorInfo(Struct, frozen=True):
     """An actor as its supervisor sees it."""
 
     name: str
@@ -168,6 +175,7 @@ class ActorInfo(Struct, frozen=True, omit_defaults=True):
     reason: str = ""
     """Why it waits, or why its last incarnation ended."""
     task_id: str = ""
+    """The task of its current or last incarnation."""
     state_bytes: int = 0
 
 
@@ -216,7 +224,7 @@ class Lookup(Struct, frozen=True, tag=True):
 
     task_id: Token
     number: Position
-    names: tuple[Name, ...]
+    names: Names
 
 
 class Start(Struct, frozen=True):

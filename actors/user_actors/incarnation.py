@@ -60,8 +60,10 @@ class Platform(Protocol):
     def log(self, text: str) -> None: ...
     def is_own_thread(self) -> bool: ...
 
+    def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes) -> Any: ...
+
     def clock_s(self) -> float:
-        """Return a monotonic time that, unlike `now_s`, advances within a callback of the process."""
+        """Return seconds since 1970, never going back. Unlike an executor's `now_s`, it advances during a handler."""
         ...
 
     def run_blocking(self, task_id: str, call: Callable[[], Any], done: Callable[[Any, Any], None]) -> None:
@@ -97,6 +99,7 @@ class Incarnation:
         self.state = DurableState({}, assignment.epoch)
         self.send, self.hang_up, self.log = platform.send, platform.hang_up, platform.log
         self.describe, self.is_own_thread = platform.describe, platform.is_own_thread
+        self.make_array = platform.make_array
         self._rng = rng
         self._platform = platform
         self._to_supervisor = to_supervisor
@@ -110,7 +113,7 @@ class Incarnation:
         #: Why the incarnation ends, and until when it may finish its work or take leave of its callers.
         self._ending: tuple[TaskState, str] | None = None
         self._deadline_s = 0.0
-        self._is_closed = False
+        self._is_closed = self._has_backlog = False
 
     # -- events -------------------------------------------------------------------------------------------------------
 
@@ -140,10 +143,12 @@ class Incarnation:
             self._ending = (TaskState.KILLED, "it was asked to end")
             self._deadline_s = now_s + min(FINISH_S, max(grace_s - FAREWELL_S, grace_s / 2))
 
-    def advance(self, now_s: float) -> None:
+    def advance(self, now_s: float, is_timer: bool) -> None:
         """Do all work that is possible now, for about SLICE_S, and set `due_s`."""
         self._now_s = now_s
-        has_more = self._run_turns()
+        # A backlog continues only by timer. A slice for each frame would keep the process from its other messages.
+        has_more = self._has_backlog = (self._has_backlog and not is_timer) or self._run_turns()
+        now_s = self._now_s
         if self._ending is not None:
             self._wind_up(self._ending)
         if not self._is_closed and (self.state.begin_commit() or now_s >= self._report_s):
@@ -175,15 +180,16 @@ class Incarnation:
         if turns is None or turns.ending is not None or not self._may_run():
             return False
         turns.queue_due_timers(self._now_s)
-        end_s = clock_s() + SLICE_S
+        end_s = self._now_s + SLICE_S
         for _ in range(MAX_SLICE_TURNS):
             if not turns.run_one(self._now_s, self._ending is None, self._on_call):
                 return False
+            self._now_s = clock_s()
             if self._observer is not None:
                 self._observer.on_turn(self)
             if self._has_ended_itself(turns):
                 return False
-            if clock_s() > end_s:
+            if self._now_s > end_s or self._now_s >= self._lease_s:
                 break
         return True
 

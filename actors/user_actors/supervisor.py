@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 
 import msgspec
 
@@ -19,6 +20,7 @@ from mesos_actor.actors.user_actors.frames import (
     Name,
     Order,
     Remind,
+    Show,
     Spawn,
     encode,
 )
@@ -44,7 +46,7 @@ IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
 MAX_SHAPES = 20
 """Limit on the kinds of waiting actors that are declared as demand."""
-_ORDERS = msgspec.json.Decoder(Order)
+_ORDERS = msgspec.json.Decoder(Order | Show)
 _FROM_WORKER = msgspec.msgpack.Decoder(FromWorker)
 
 
@@ -86,9 +88,12 @@ class ActorSupervisor(Framework):
         self.set_timer("act", 0)
 
     def on_instruction(self, instruction: Instruction) -> None:
-        self._used_s = self.now_s
         try:
             order = _ORDERS.decode(instruction.data)
+            if isinstance(order, Show):
+                actors = [one.info for one in self.directory.locate(self.directory.entries)]
+                self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
+                return
             if isinstance(order, Spawn) and order.role != self.roles[0]:
                 text = f"{self.name} has the role {self.roles[0]!r}, not {order.role!r}"
                 raise InvalidInput(f"role: {text}; name that role, or use another namespace")
@@ -98,7 +103,8 @@ class ActorSupervisor(Framework):
         except Unavailable as error:
             self.answer(instruction, ok=False, reason="busy", text=str(error))
         else:
-            self.answer(instruction, data=msgspec.json.encode(locations))
+            self._used_s = self.now_s
+            self.answer(instruction, data=msgspec.json.encode({"locations": locations}))
             if not isinstance(order, Locate):
                 self.set_timer("act", 0)
 
@@ -118,7 +124,7 @@ class ActorSupervisor(Framework):
                 self.kill(status.task_id, status.agent_id)
         elif is_over(status):
             is_confirmed = status.source is not Source.MASTER and is_terminal(status.state)
-            reason = status.message or f"its task is {status.state}"
+            reason = status.data.decode(errors="replace") or status.message or f"its task is {status.state}"
             self._on_ended(status.task_id, status.state, reason, is_confirmed)
 
     def _on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool) -> None:
@@ -150,6 +156,7 @@ class ActorSupervisor(Framework):
             if entry.fate and task_id not in self._killed_s:
                 self._killed_s[task_id] = self.now_s
                 self.kill(task_id, entry.agent_id, KILL_GRACE_S)
+                self.set_timer("overdue", KILL_GRACE_S + 0.001)
             elif entry.fate and self.now_s - self._killed_s[task_id] > KILL_GRACE_S:
                 self.shut_down_executor(entry.agent_id, entry.executor_id)
 
@@ -178,32 +185,22 @@ class ActorSupervisor(Framework):
             self.revive()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        free = [offer.resources for offer in offers]
-        tasks: list[list[Task]] = [[] for _ in offers]
-        executors = [set(offer.executor_ids) for offer in offers]
-        launched = self.directory.launched.values()
-        members = Counter((one.spec.group or "", one.agent_id) for one in launched if one.spec.group)
+        sites = [_Site(offer) for offer in offers]
+        by_agent = {site.offer.agent_id: site for site in sites}
+        for entry in self.directory.launched.values():
+            if site := by_agent.get(AgentId(entry.agent_id)):
+                site.note(entry, entry.executor_id in site.offer.executor_ids)
         why = ""
         for entry in self.directory.startable(self.now_s):
-            constraints, group = [parse_constraint(text) for text in entry.spec.constraints], entry.spec.group or ""
-            # Members of a group avoid each other; apart from that, the agent with the most free cpus is chosen.
-            for at in sorted(range(len(offers)), key=lambda n: (members[group, offers[n].agent_id], -_cpus(free[n]))):
-                offer, executor_id = offers[at], _executor_id(entry)
-                unmet = first_unmet(constraints, offer)
-                if unmet is None and (made := _task(entry, free[at], executor_id in executors[at])) is not None:
-                    task, free[at] = made
-                    tasks[at].append(task)
-                    executors[at].add(executor_id)
-                    members[group, offer.agent_id] += bool(group)
-                    self.directory.launch(entry, offer.agent_id, offer.hostname, executor_id)
+            for site in sorted(sites, key=partial(_Site.rank, group=entry.spec.group)):
+                if not (why := site.place(entry, self.directory)):
                     break
-                why = unmet or f"it needs {entry.spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {free[at]}"
                 self.directory.waits_for[entry.name] = why
-        for offer, own in zip(offers, tasks, strict=True):
-            if own:
-                self.accept(offer, own)
+        for site in sites:
+            if site.tasks:
+                self.accept(site.offer, site.tasks)
             else:
-                self.decline(offer, why=why)
+                self.decline(site.offer, why=why)
         self._declare()
 
     def progress(self, now_s: float) -> Progress:
@@ -226,24 +223,42 @@ def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...]
     return Counter(shapes).most_common(MAX_SHAPES)
 
 
-def _cpus(resources: Resources) -> int:
-    return resources.scalar("cpus")
+class _Site:
+    """An offer that is being filled, and the actors on its agent."""
 
+    def __init__(self, offer: Offer) -> None:
+        self.offer = offer
+        self.tasks: list[Task] = []
+        self._free = offer.resources
+        self._members: Counter[str | None] = Counter()
+        #: What actors must have in common to share a worker -> an actor in such a worker.
+        self._shared: dict[object, Entry] = {}
 
-def _executor_id(entry: Entry) -> ExecutorId:
-    if not entry.spec.shared:
-        return ExecutorId(entry.task_id)
-    return ExecutorId("-".join(("shared", entry.modules[:16], *map(str, entry.spec.lane_ports or ()))))
+    def note(self, entry: Entry, has_worker: bool) -> None:
+        """Count an actor on this agent."""
+        self._members[entry.spec.group] += entry.spec.group is not None
+        if entry.spec.shared and has_worker:
+            self._shared[entry.modules, entry.spec.lane_ports] = entry
 
+    def rank(self, group: str | None) -> tuple[int, int]:
+        """Lower is better: members of a group avoid each other, and then the most free cpus win."""
+        return self._members[group], -self._free.scalar("cpus")
 
-def _task(entry: Entry, free: Resources, has_executor: bool) -> tuple[Task, Resources] | None:
-    """Return the task of the actor's next incarnation and the rest of `free`, or None if it does not fit."""
-    spec = entry.spec
-    overhead = Resources() if has_executor else free.take(WORKER_RESOURCES)
-    share = None if overhead is None else (free - overhead).take(spec.resources)
-    if overhead is None or share is None:
-        return None
-    executor = ExecutorInfo(_executor_id(entry), WORKER, overhead or WORKER_RESOURCES, SHUTDOWN_GRACE_MS)
-    data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports))
-    task = Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data)
-    return task, free - overhead - share
+    def place(self, entry: Entry, directory: Directory) -> str:
+        """Add the task of the actor's next incarnation, or return why it does not fit."""
+        spec, offer = entry.spec, self.offer
+        if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
+            return unmet
+        neighbour = self._shared.get((entry.modules, spec.lane_ports)) if spec.shared else None
+        overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
+        share = None if overhead is None else (self._free - overhead).take(spec.resources)
+        if overhead is None or share is None:
+            return f"it needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
+        self._free = self._free - overhead - share
+        worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
+        executor = ExecutorInfo(ExecutorId(worker[0]), WORKER, worker[1], SHUTDOWN_GRACE_MS)
+        data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports))
+        self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))
+        directory.launch(entry, offer.agent_id, offer.hostname, *worker)
+        self.note(entry, True)
+        return ""

@@ -33,6 +33,7 @@ class TurnsHost(Protocol):
     def describe(self, error: BaseException) -> str: ...
     def log(self, text: str) -> None: ...
     def is_own_thread(self) -> bool: ...
+    def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes) -> Any: ...
 
 
 class Promise:
@@ -92,7 +93,7 @@ class Turns:
         self._state = state
         self._mailbox = mailbox
         self._host = host
-        self._codec = Codec(self)
+        self._codec = Codec(self, host.make_array)
         self._actor: Actor
         self._handlers: dict[str, Callable[..., Any]] = {}
         #: The job of `on_start`, until it has ended.
@@ -192,11 +193,7 @@ class Turns:
             if isinstance(value, CoroutineType):
                 value = self._advance(job, value)
             data = None if job in self._suspended else encoded("the result", value if job.session else None)
-        except AssertionError as error:
-            self._fail(job, error)
-            if type(error) is not AssertionError:  # the simulator's errors end the test
-                raise
-        except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's code; its supervisor decides
+        except BaseException as error:  # noqa: BLE001 - the user's code, including `sys.exit`; its supervisor decides
             self._fail(job, error)
         else:
             self._in_turn = False

@@ -18,16 +18,14 @@ from mesos_actor.protocol.task_state import TaskState
 
 IDLE_S = 2.0
 """A shared worker ends after this time without an actor."""
-MAX_STATUS_CHARS = 2_000
+MAX_STATUS_CHARS = 500
 _TO_WORKER = msgspec.msgpack.Decoder(ToWorker)
 _IDLE = "/idle"
 
 
 class WorkerHost(Protocol):
-    """What a `Worker` needs besides its platform. An `Executor` has most of it."""
+    """What a `Worker` needs besides its platform."""
 
-    @property
-    def now_s(self) -> float: ...
     def set_timer(self, name: str, delay_s: float) -> None: ...
     def to_supervisor(self, message: FromWorker) -> None: ...
     def on_ended(self, task_id: str, state: TaskState, reason: str) -> None: ...
@@ -40,6 +38,7 @@ class Worker:
         self.incarnations: dict[str, Incarnation] = {}
         self._host = host
         self._platform = platform
+        self._clock_s = platform.clock_s
         self._observer = observer
         self._timers_s: dict[str, float] = {}
 
@@ -50,12 +49,12 @@ class Worker:
 
     def kill(self, task_id: str, grace_s: float) -> None:
         if incarnation := self.incarnations.get(task_id):
-            incarnation.kill(self._host.now_s, grace_s)
+            incarnation.kill(self._clock_s(), grace_s)
             self._advance(incarnation)
 
     def on_supervisor(self, message: ToWorker) -> None:
         if incarnation := self.incarnations.get(message.task_id):
-            incarnation.on_supervisor(message, self._host.now_s)
+            incarnation.on_supervisor(message, self._clock_s())
             self._advance(incarnation)
 
     def on_request(self, peer: bytes, frame: bytes) -> None:
@@ -66,7 +65,7 @@ class Worker:
             self._platform.log(f"a caller's frame is malformed: {error}")
             return
         if incarnation := self.incarnations.get(request.task_id):
-            incarnation.on_request(peer, request, self._host.now_s)
+            incarnation.on_request(peer, request, self._clock_s())
             self._advance(incarnation)
 
     def on_reply(self, frame: bytes) -> None:
@@ -77,7 +76,7 @@ class Worker:
             self._platform.log(f"an actor's frame is malformed: {error}")
             return
         if incarnation := self.incarnations.get(reply.channel.partition("/")[0]):
-            incarnation.on_reply(reply, len(frame), self._host.now_s)
+            incarnation.on_reply(reply, len(frame), self._clock_s())
             self._advance(incarnation)
 
     def on_finished(self, task_id: str, done: Callable[[], None]) -> None:
@@ -89,11 +88,11 @@ class Worker:
     def on_timer(self, task_id: str) -> None:
         self._timers_s.pop(task_id, None)
         if incarnation := self.incarnations.get(task_id):
-            self._advance(incarnation)
+            self._advance(incarnation, is_timer=True)
 
-    def _advance(self, incarnation: Incarnation) -> None:
-        task_id, now_s = incarnation.task_id, self._host.now_s
-        incarnation.advance(now_s)
+    def _advance(self, incarnation: Incarnation, is_timer: bool = False) -> None:
+        incarnation.advance(self._clock_s(), is_timer)
+        task_id, now_s = incarnation.task_id, self._clock_s()
         if incarnation.ended is not None:
             del self.incarnations[task_id]
             self._host.on_ended(task_id, *incarnation.ended)
@@ -163,5 +162,6 @@ class ActorExecutor(Executor):
         self.message(encode(message))
 
     def on_ended(self, task_id: str, state: TaskState, reason: str) -> None:
-        self.update(task_id, state, reason[-MAX_STATUS_CHARS:])
+        line = reason.rpartition("\n")[2][:MAX_STATUS_CHARS]  # of a traceback, the exception
+        self.update(task_id, state, line, reason.encode(errors="replace"))
         self.set_timer(_IDLE, IDLE_S if self._is_shared and not self._is_closing else 0)

@@ -41,6 +41,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "registry": ("registry",),
     "simulate": ("sim", "replay"),
     "cron": ("cron",),
+    "actors": ("actors",),
     "quota": ("quota",),
     "operate": (),  # the default: a command that is not listed is looked for here
     "chaos": ("chaos",),

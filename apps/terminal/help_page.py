@@ -15,6 +15,7 @@ SECTIONS = {
         "wait": "Wait until batches have ended.",
         "service": "Keep copies of a task running, and update them one by one.",
         "cron": "Run a batch on a schedule.",
+        "actors": "List and stop the actors that Python programs have spawned.",
         "exec": "Run a command inside a running task's container.",
         "attach": "Connect to a running task's input and output.",
         "signal": "Send a signal to a running task.",

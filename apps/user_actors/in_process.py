@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -17,6 +16,7 @@ from mesos_actor.actors.user_actors.worker import Worker
 from mesos_actor.apps.user_actors.threaded import ThreadedCluster
 from mesos_actor.apps.user_actors.threads import ThreadPlatform
 from mesos_actor.protocol.errors import InvalidInput, LocalError, Unavailable
+from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.runtime.logs import Log
 
@@ -62,36 +62,14 @@ class InProcessCluster(ThreadedCluster):
         return self._classes.code_of(kind), ""
 
 
-class _Timers:
-    """A clock in seconds since 1970 that never goes back, and named timers."""
-
-    def __init__(self, on_timer: Callable[[str], None]) -> None:
-        self._offset_s = time.time() - time.monotonic()
-        self._on_timer = on_timer
-        self._handles: dict[str, asyncio.TimerHandle] = {}
-
-    @property
-    def now_s(self) -> float:
-        return time.monotonic() + self._offset_s
-
-    def set_timer(self, name: str, delay_s: float) -> None:
-        if old := self._handles.get(name):
-            old.cancel()
-        self._handles[name] = asyncio.get_running_loop().call_later(delay_s, self._fire, name)
-
-    def _fire(self, name: str) -> None:
-        del self._handles[name]
-        self._on_timer(name)
-
-
-class _Node(ThreadPlatform, _Timers):
+class _Node(ThreadPlatform):
     """Connects one directory, one worker and one client through the running loop."""
 
     address = LaneAddress(HERE)
 
     def __init__(self, identity: str, classes: ClassTable, log: Callable[[str], None]) -> None:
-        ThreadPlatform.__init__(self, self._from_thread)
-        _Timers.__init__(self, self._on_own_timer)
+        super().__init__(self._from_thread)
+        self._timers: dict[str, asyncio.TimerHandle] = {}
         self.loop = asyncio.get_running_loop()
         self.ended: asyncio.Future[None] = self.loop.create_future()
         self.load, self._warn = classes.load, log
@@ -110,7 +88,17 @@ class _Node(ThreadPlatform, _Timers):
         if not self.loop.is_closed():
             self.loop.call_soon_threadsafe(event, self._worker)
 
-    def _on_own_timer(self, name: str) -> None:
+    @property
+    def now_s(self) -> float:
+        return self.clock_s()
+
+    def set_timer(self, name: str, delay_s: float) -> None:
+        if old := self._timers.get(name):
+            old.cancel()
+        self._timers[name] = self.loop.call_later(delay_s, self._on_timer, name)
+
+    def _on_timer(self, name: str) -> None:
+        del self._timers[name]
         if name == "/supervise":
             self._supervise()
         elif name in ("tick", "heartbeat"):
@@ -157,7 +145,7 @@ class _Node(ThreadPlatform, _Timers):
     def _supervise(self) -> None:
         directory, now_s = self._directory, self.now_s
         for entry in directory.startable(now_s):
-            directory.launch(entry, HERE, HERE, HERE)
+            directory.launch(entry, HERE, HERE, HERE, Resources())
             self._worker.launch(entry.task_id, Assignment(entry.name, entry.epoch), random.Random())
         for task_id in [task_id for task_id, entry in directory.launched.items() if entry.fate]:
             self._worker.kill(task_id, KILL_GRACE_S)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from mesos_actor.actors.user_actors.frames import MAX_FRAME_BYTES, LaneAddress
-from mesos_actor.transport.lane import LaneDialer
+from mesos_actor.transport.lane import MAX_SHARED_FRAMES, LaneDialer
 
 MAX_LINKS = 256
 """Limit on links, each of which takes two file descriptors. Above it, the link that was idle longest is closed."""
@@ -20,7 +20,7 @@ class WorkerLinks:
     def __init__(self, on_frame: Callable[[bytes], None], log: Callable[[str], None]) -> None:
         self.log = log
         self._on_frame = on_frame
-        self._dialer = LaneDialer(MAX_FRAME_BYTES)
+        self._dialer = LaneDialer(MAX_FRAME_BYTES, MAX_SHARED_FRAMES)
         #: A worker's key -> whether its link was used since the last sweep; least recently used first.
         self._used: dict[str, bool] = {}
         self._sweep_timer: asyncio.TimerHandle | None = None

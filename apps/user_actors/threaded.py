@@ -20,6 +20,7 @@ from mesos_actor.actors.user_actors.client import Client
 from mesos_actor.actors.user_actors.cluster import BaseCluster
 from mesos_actor.actors.user_actors.frames import Outcome
 from mesos_actor.protocol.errors import LocalError
+from mesos_actor.runtime.arrays import make_array
 from mesos_actor.runtime.logs import Log
 
 MAX_PENDING = 20_000
@@ -57,7 +58,7 @@ class ThreadedCluster(BaseCluster):
 
     def __init__(self, timeout_s: float, log: Log | None, role: str = "*") -> None:
         self._log = log or Log(level="warning")
-        super().__init__(random.SystemRandom(), timeout_s, self._warn, role)
+        super().__init__(random.SystemRandom(), timeout_s, self._warn, role, make_array)
         self._client: Client
         self._calls: deque[Call] = deque()
         self._is_posted = False

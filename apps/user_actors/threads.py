@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from mesos_actor.actors.user_actors.worker import Worker
+from mesos_actor.runtime.arrays import make_array
 
 MAX_THREADS = 32
 """Limit on the blocking functions that run at once in one process. Further ones wait."""
@@ -20,15 +21,20 @@ MAX_THREADS = 32
 class ThreadPlatform:
     """Belongs to the thread that creates it. `post` passes an event to that thread from any other."""
 
-    clock_s = staticmethod(time.monotonic)
+    make_array = staticmethod(make_array)
 
     def __init__(self, post: Callable[[Callable[[Worker], None]], None]) -> None:
         self._post = post
+        self._offset_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
         self._thread = threading.get_ident()
         # Not a ThreadPoolExecutor: the interpreter would wait for its threads, and so would the actor's next start.
         self._waiting: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._idle = threading.Semaphore(0)
         self._threads = 0
+
+    def clock_s(self) -> float:
+        # Unlike the monotonic clock, this one counts a suspension of the host, during which a lease runs out.
+        return time.clock_gettime(time.CLOCK_BOOTTIME) + self._offset_s
 
     def is_own_thread(self) -> bool:
         return threading.get_ident() == self._thread

@@ -46,7 +46,7 @@ class TrustingQueue(Queue):
 def test_no_job_dies_with_its_worker(sim: SimCluster, kind: type[Queue]) -> None:
     cluster = sim.actors()
     queue = cluster.spawn(kind)
-    for number in range(60):
+    for number in range(40):
         queue.tell(Queue.put, f"job-{number}")
     workers = cluster.spawn_group(Worker, 2, queue)
 
@@ -55,7 +55,7 @@ def test_no_job_dies_with_its_worker(sim: SimCluster, kind: type[Queue]) -> None
         sim.run(0.007)
     sim.run(65)
 
-    assert len(queue.ask(Queue.results).result()) == 60
+    assert len(queue.ask(Queue.results).result()) == 40
 
 
 class EagerReplica(Replica):

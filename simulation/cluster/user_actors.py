@@ -26,6 +26,7 @@ from mesos_actor.protocol.messages.lane import LaneFrame
 from mesos_actor.protocol.messages.scheduler import Posted
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender
+from mesos_actor.runtime.arrays import make_array
 from mesos_actor.simulation.cluster.executors import SimExecutors
 from mesos_actor.simulation.world.guards import unguarded
 from mesos_actor.simulation.world.host import Host
@@ -88,6 +89,8 @@ class SimLane:
 class _Platform(SimLane):
     """The platform of a simulated worker."""
 
+    make_array = staticmethod(make_array)
+
     def __init__(self, actors: SimActors, host: Host) -> None:
         super().__init__(actors, host, "executor", self._post_frame)
         self.executor = ActorExecutor(lambda _executor, _assignment: self, actors.observer)
@@ -113,7 +116,7 @@ class _Platform(SimLane):
         return True
 
     def clock_s(self) -> float:
-        return 0.0
+        return self.outlet.now_us() / SECOND_US
 
     def run_blocking(self, task_id: str, call: Callable[[], Any], done: Callable[[Any, Any], None]) -> None:
         def run() -> None:
@@ -194,7 +197,7 @@ class SimProgram(BaseCluster):
         self._actors = actors
         self._world = actors.world
         self._lane = lane = SimLane(actors, host, "client", self._post_frame)
-        super().__init__(random.Random(f"{actors.world.seed}/{host.name}"), ANSWER_S, lane.log, spec.role)
+        super().__init__(random.Random(f"{actors.world.seed}/{host.name}"), ANSWER_S, lane.log, spec.role, make_array)
         self._callbacks = callbacks = ClientCallbacks(self.identity, lane)
         self._calls: deque[Call] = deque()
         host.restartable, host.retired = False, True

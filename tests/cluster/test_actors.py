@@ -53,6 +53,10 @@ def test_actors_survive_their_process_program_and_master(cluster: Cluster) -> No
     with mesos_actor.Cluster(cluster.masters, key_dir=cluster.key_dir, timeout_s=LIMIT_S) as second:
         assert second.lookup("kept").ask("append", 300).result(LIMIT_S) == 300
         assert [one.name for one in second.actors() if one.state == "running"] == ["kept"]
+    assert [(row["name"], row["restarts"]) for row in cluster.json("actors", "list") if row["hostname"]] == [
+        ("kept", 1)
+    ]
+    assert cluster.ok("actors", "stop", "kept").startswith("kept: stops")
     assert "Locate" not in cluster.ok("audit")
 
 

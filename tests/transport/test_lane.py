@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from contextlib import closing
+from functools import partial
 
 import pytest
 import zmq
@@ -81,3 +82,26 @@ def test_ports_in_use_are_skipped() -> None:
 
     with socket.create_server(("127.0.0.1", 0)) as taken:
         asyncio.run(main(taken.getsockname()[1]))
+
+
+def test_a_shared_listener_answers_each_of_more_clients_than_it_admits_strangers() -> None:
+    async def main() -> None:
+        public, secret = (key.decode() for key in zmq.curve_keypair())
+        requests: asyncio.Queue[tuple[bytes, bytes]] = asyncio.Queue()
+        replies: asyncio.Queue[tuple[str, bytes]] = asyncio.Queue()
+        names = [f"client-{number}" for number in range(MAX_CONNECTIONS + 3)]
+        listener = lane.SharedLaneListener("127.0.0.1", [0], public, 1_000, lambda *one: requests.put_nowait(one))
+        with closing(LaneDialer(1_000)) as client, closing(listener) as worker:
+            received = []
+            for name in names:
+                on_frame = partial(lambda own, frame: replies.put_nowait((own, frame)), name)
+                client.dial(name, worker.endpoint, worker.key, on_frame, secret)
+                client.send(name, name.encode())
+                received.append(await asyncio.wait_for(requests.get(), LIMIT_S))
+            for peer, frame in received:
+                worker.reply(peer, frame)
+
+            answered = {await asyncio.wait_for(replies.get(), LIMIT_S) for _ in names}
+            assert answered == {(name, name.encode()) for name in names}
+
+    asyncio.run(main())

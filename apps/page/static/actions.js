@@ -41,7 +41,7 @@ function ofCronJob({ id, name, progress: p }) {
 
 function ofFramework(f) {
   if (f.state === "ended") return [];
-  if (f.progress && f.state === "active" && f.kind !== "batch") return (f.kind === "cron" ? ofCronJob : ofService)(f);
+  if (f.progress && f.state === "active" && ["service", "cron"].includes(f.kind)) return (f.kind === "cron" ? ofCronJob : ofService)(f);
   const label = f.kind === "batch" ? "Cancel batch" : "Tear down";
   const effect = `This kills ${plural(f.tasks, "task")}, and no more start. It cannot be undone.`;
   return [{ label, question: `${label} ${f.name}?`, effect, body: { do: "teardown", id: f.id }, words: () => ["teardown", f.id], typed: f.kind === "batch" ? "" : f.name }];

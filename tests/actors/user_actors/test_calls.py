@@ -221,3 +221,20 @@ def test_answers_can_be_awaited_and_a_closed_cluster_says_so() -> None:
 
     with pytest.raises(LocalError, match="closed"):
         ledger.tell(Ledger.read)
+
+
+class Doubler(Actor):
+    def double(self, array: Any) -> Any:
+        array *= 2
+        return array, array.sum()
+
+
+def test_numpy_arrays_travel_without_pickle(actors: BaseCluster) -> None:
+    numpy = pytest.importorskip("numpy")
+    doubler = actors.spawn(Doubler)
+
+    array, total = doubler.ask(Doubler.double, numpy.arange(6, dtype="float32").reshape(2, 3).T).result()
+
+    assert (array.tolist(), str(array.dtype), total) == ([[0, 6], [2, 8], [4, 10]], "float32", 30)
+    with pytest.raises(InvalidInput, match="ndarray cannot be sent"):
+        doubler.ask(Doubler.double, numpy.array([object()]))

@@ -112,6 +112,21 @@ def test_a_drain_moves_an_actor_without_failing_a_call() -> None:
     assert actors.agent_of(ledger) != agent.name
 
 
+def test_a_silent_caller_is_forgotten_without_running_a_call_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mailbox, "SESSION_S", 5)
+    sim = cluster()
+    actors = sim.actors()
+    ledger = actors.spawn(Ledger)
+    ledger.ask(Ledger.read).result()
+    process = actors.worker_of(ledger)
+
+    answer = ledger.ask(Ledger.nap, 0.5, 1)
+    sim.faults.cut(actors.host, process, at_s=sim.now_s + 0.1, for_s=15)
+
+    assert outcome(answer) is OutcomeUnknown
+    assert ledger.ask(Ledger.read).result() == [1]
+
+
 def partition() -> None:
     """Cut an actor's agent from the master. One program can still reach the old incarnation, and keeps asking it."""
     sim = cluster(master={"ping_interval_ms": 1_000})

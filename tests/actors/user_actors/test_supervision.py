@@ -9,7 +9,8 @@ import pytest
 from mesos_actor import ActorCrashed, NotDelivered, OutcomeUnknown, Ref
 from mesos_actor.actors.user_actors import directory, state
 from mesos_actor.protocol.errors import InvalidInput, NotFound
-from mesos_actor.testing import SimCluster, cluster
+from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.testing import NodeSettings, SimCluster, cluster
 from tests.actors.user_actors.samples import Ledger
 
 
@@ -175,3 +176,42 @@ def test_the_limits_of_state_fail_one_actor_and_not_its_namespace(monkeypatch: p
     first.ask(Ledger.put, "a", 0).result()
     third.ask(Ledger.put, "a", 40_000).result()
     assert [one.restarts for one in actors.actors()] == [1, 0, 1]
+
+
+def test_the_actors_that_ended_last_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(directory, "MAX_REMEMBERED", 2)
+    actors = cluster().actors()
+    group = actors.spawn_group(Ledger, 3, name="g", shared=True)
+
+    for index in (2, 1, 0):
+        actors.stop(group[index])
+
+    assert [one.name for one in actors.actors()] == ["g-0", "g-1"]
+
+
+def test_actors_share_a_worker_on_reserved_resources() -> None:
+    sim = cluster(agents=1, resources="cpus(eng):4;mem(eng):1024")
+    actors = sim.actors(role="eng")
+    one = actors.spawn(Ledger, shared=True)
+    process = actors.worker_of(one)
+
+    assert actors.worker_of(actors.spawn(Ledger, shared=True)) is process
+
+
+def test_masters_that_must_stay_readable_for_an_older_release_refuse_actors() -> None:
+    with pytest.raises(InvalidInput, match="needs this release on every master"):
+        cluster(registry=NodeSettings(max_version=3)).actors().spawn(Ledger)
+
+
+def test_the_audit_log_omits_only_an_owners_lookups() -> None:
+    sim = cluster()
+    actors = sim.actors(principal="ada")
+    actors.stop(actors.spawn(Ledger))
+    (job,) = sim.leader.cluster.frameworks
+
+    asked = sim.clients.ask(lambda operation_id: Instruct(operation_id, job, b'{"do":"locate"}'))
+    sim.until(lambda: sim.clients.answer(asked) is not None)
+
+    lines = sim.leader.cluster.audit.lines(None, ())
+    orders = {(line.principal, line.order.split()[0]) for line in lines if line.order.split()[0] != "SubmitJob"}
+    assert orders == {("ada", "Spawn"), ("ada", "Stop"), ("cluster", "Locate")}

@@ -29,6 +29,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "volume destroy": ("name",),
     "attach": ("task",),
     "signal": ("task", "HUP"),
+    "actors stop": ("name",),
     "cron apply": ("@cron",),
     **{f"cron {verb}": ("name",) for verb in ("history", "trigger", "suspend", "resume", "remove")},
     **dict.fromkeys(("cordon", "drain", "uncordon"), ("host",)),

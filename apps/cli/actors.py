@@ -1,0 +1,89 @@
+"""Commands for users' actors: actors list|stop."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
+from mesos_actor.apps.cli.output import Column, Row, note, print_rows
+from mesos_actor.apps.terminal.listing import listing
+
+if TYPE_CHECKING:
+    from mesos_actor.apps.cli.submission.jobs import Connection
+
+Namespace = Annotated[str, typer.Option(help="Only this namespace: its name, or the id of its framework.")]
+ACTORS = (
+    Column("ACTOR", "name"),
+    Column("NAMESPACE", "namespace", optional=2),
+    Column("CLASS", "class_name", optional=3),
+    Column("STATE", "state"),
+    Column("HOST", "hostname"),
+    Column("RESTARTS", "restarts", right=True),
+    Column("TASK", "task_id", optional=1),
+    Column("REASON", lambda row: row["reason"].rpartition("\n")[2], prose=True),
+)
+
+
+def register(app: typer.Typer) -> None:
+    """Add this module's commands."""
+    actors = typer.Typer(help="List and stop the actors that Python programs have spawned.", no_args_is_help=True)
+    actors.command(name="list")(list_actors)
+    actors.command()(stop)
+    app.add_typer(actors, name="actors")
+
+
+@listing
+def list_actors(
+    namespace: Namespace = "",
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """List running and recently ended actors. REASON says why one waits, or why it ended last."""
+    from mesos_actor.apps.cli.submission.jobs import Connection
+
+    rows = _actors(Connection(masters, key_dir, insecure, timeout), namespace)
+    print_rows(rows, ACTORS, as_json, "no actors; spawn one from Python with mesos_actor.Cluster")
+
+
+def stop(
+    name: Annotated[str, typer.Argument(help="The actor's name.")],
+    namespace: Namespace = "",
+    keep_state: Annotated[bool, typer.Option("--keep-state", help="Keep its state for the next such actor.")] = False,
+    masters: Masters = "",
+    key_dir: KeyDir = "",
+    insecure: Insecure = False,
+    timeout: Timeout = 5.0,
+) -> None:
+    """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
+    from mesos_actor.apps.cli.submission import jobs
+    from mesos_actor.protocol.errors import InvalidInput, NotFound
+    from mesos_actor.runtime.client import new_id
+
+    cluster = jobs.Connection(masters, key_dir, insecure, timeout)
+    found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]
+    if not found:
+        raise NotFound(f"there is no actor {name!r}; see: mesos-actor actors list")
+    if len(found) > 1:
+        raise InvalidInput(f"several namespaces have an actor {name!r}; give --namespace one of {', '.join(found)}")
+    jobs.instruct(cluster, found[0], {"do": "stop", "token": new_id(), "names": [name], "keep_state": keep_state})
+    print(f"{name}: stops")
+
+
+def _actors(cluster: Connection, namespace: str) -> list[Row]:
+    from mesos_actor.apps.cli.submission.jobs import describe
+
+    rows: list[Row] = []
+    for job in cluster.frameworks():
+        name = job["name"].removeprefix("actors-")
+        is_live = job.get("job", {}).get("kind") == "actors" and job["state"] != "removed"
+        if is_live and namespace in ("", name, job["framework_id"]):
+            shown = describe(cluster, job)
+            rows += [{"namespace": name, "framework_id": job["framework_id"], **one} for one in shown.get("actors", ())]
+            if shown.get("away"):
+                note(shown["away"])
+    return rows

@@ -145,7 +145,7 @@ class Incarnation:
 
     def advance(self, now_s: float, is_timer: bool) -> None:
         """Do all work that is possible now, for about SLICE_S, and set `due_s`."""
-        self._now_s = now_s
+        self._now_s, has_lease = now_s, now_s < self._lease_s
         # A backlog continues only by timer. A slice for each frame would keep the process from its other messages.
         has_more = self._has_backlog = (self._has_backlog and not is_timer) or self._run_turns()
         now_s = self._now_s
@@ -158,7 +158,8 @@ class Incarnation:
             self._caller.on_tick(now_s)
             has_more |= self._turns is not None and self._turns.has_runnable and self._may_run()
         self._caller.flush(now_s)
-        self._mailbox.flush()
+        if has_lease or self._is_closed:  # silence makes callers ask the supervisor for a successor
+            self._mailbox.flush()
         self.due_s = now_s if has_more else self._next_due_s()
 
     def _next_due_s(self) -> float:

@@ -151,6 +151,32 @@ def test_a_partitioned_incarnation_stops_before_the_next_starts() -> None:
     partition()
 
 
+def test_a_caller_leaves_a_replaced_incarnation_that_it_can_still_reach() -> None:
+    sim = cluster()
+    actors = sim.actors()
+    ledger = actors.spawn(Ledger).options(retry=True)
+    ledger.ask(Ledger.append, 1).result()
+
+    sim.faults.cut(actors.agent_of(ledger), "master")
+
+    assert ledger.ask(Ledger.append, 2).result(40) == 2
+
+
+def test_actors_pause_without_a_master_and_then_go_on() -> None:
+    sim = cluster()
+    actors = sim.actors()
+    ledger = actors.spawn(Ledger)
+    ledger.ask(Ledger.append, 1).result()
+
+    sim.faults.crash("master", restart_after_s=90)
+    sim.run(10)
+    assert ledger.ask(Ledger.read).result(1) == [1]
+    write = ledger.ask(Ledger.append, 2)
+
+    assert write.result() == 2
+    assert actors.info(ledger).restarts == 0
+
+
 def test_the_supervisor_refuses_the_commit_of_an_incarnation_that_ignores_its_lease(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

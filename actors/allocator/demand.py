@@ -26,7 +26,8 @@ def is_pattern(constraint: str) -> bool:
 class Wanted:
     """The demand of one framework in one role."""
 
-    def __init__(self, demands: Sequence[Demand], kinds: Kinds) -> None:
+    def __init__(self, demands: Sequence[Demand], kinds: Kinds, principal: str = "") -> None:
+        self.principal = principal
         self._kinds = kinds
         self.demands = [demand for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)

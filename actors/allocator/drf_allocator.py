@@ -105,7 +105,8 @@ class DrfAllocator:
         for demand in demands:
             by_role.setdefault(demand.role, []).append(demand)
         for client in self._clients_in(framework, ()):
-            wanted = Wanted(by_role.get(client.role, ()), self._state.kinds)
+            principal = self._state.frameworks[framework].principal
+            wanted = Wanted(by_role.get(client.role, ()), self._state.kinds, principal)
             if client.wanted is None:
                 client.waits_since = self._state.runs
             client.wanted = wanted if wanted.is_declared else None
@@ -243,7 +244,7 @@ class DrfAllocator:
     def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
         self._state.all_dirty = True
         self._state.gang_visits = min(0, self._state.gang_visits) + VISITS_PER_BATCH
-        self._state.suitability.work = WORK_PER_BATCH
+        self._state.suitability.renew(WORK_PER_BATCH)
         return self.allocate(now_us, rng)
 
     def next_expiry_us(self) -> int | None:

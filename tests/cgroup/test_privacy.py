@@ -5,11 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
 from mesos_actor.isolation.pipeline.fetch import Sources
-from mesos_actor.protocol.messages.containers import RecoverContainers
+from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.messages.containers import LaunchContainer, RecoverContainers
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.privacy.test_private_containers import Bench
 
 pytestmark = pytest.mark.cgroup
@@ -21,12 +25,21 @@ class CgroupBench(Bench):
         return LinuxContainerizer(config, launcher_idle_s=5)
 
 
-def test_a_private_task_is_in_its_cgroup_and_has_its_secret_but_not_the_key(tmp_path: Path) -> None:
+def test_a_private_task_is_in_its_cgroup_and_has_its_secret_but_no_key_huge_pages_or_others_ports(
+    tmp_path: Path,
+) -> None:
     bench = CgroupBench(tmp_path)
     tree = Path("/sys/fs/cgroup") / tree_name(bench.work_dir)
     try:
         task = bench.launch(f"cat $MESOS_ACTOR_SECRETS/db {bench.keys}/key /proc/self/cgroup")
         secret, cgroup = bench.output(task).splitlines()
+        script = 'cat /sys/fs/cgroup$(cut -c4- /proc/self/cgroup)/hugetlb.2MB.max; exec $0 -S -c "$1"'
+        bind = "import socket;socket.socket().bind(('',31001));print('own',flush=True);socket.socket().bind(('',31002))"
+        command = Command(("/bin/sh", "-c", script, "/usr/bin/python3", bind))
+        launch = LaunchContainer(ContainerId("team"), FrameworkId("f"), command, Resources.of(ports="[31001-31001]"))
+        bench.send(replace(launch, private=True, closed_ports=((31_000, 32_000),)))
+        limited = bench.output(launch.container_id).split()
+        errors = (bench.work_dir / "sandboxes" / "f" / "team" / "stderr").read_text()
         bench.send(RecoverContainers(()))
         bench.until(lambda: not any(path.is_dir() for path in tree.iterdir()), "no cgroup is left")
     finally:
@@ -34,4 +47,5 @@ def test_a_private_task_is_in_its_cgroup_and_has_its_secret_but_not_the_key(tmp_
     tree.rmdir()
 
     assert secret == "swordfish"
+    assert limited == ["0", "own"] and "PermissionError" in errors
     assert cgroup.startswith(f"0::/{tree.name}/")

@@ -7,14 +7,18 @@ from collections import Counter
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from mesos_actor.actors.allocator.demand import Wanted
+from mesos_actor.actors.allocator.suitability import Suitability
+from mesos_actor.actors.allocator.vectors import Kinds
 from mesos_actor.actors.master_parts.kill_orders import MAX_ORDERS, KillOrder, KillOrders
 from mesos_actor.isolation.cgroups.isolator import without_other_huge_pages
 from mesos_actor.isolation.cgroups.limits import Limits
 from mesos_actor.protocol.fair_bounds import evicted, is_full_for
-from mesos_actor.protocol.ids import Address, OperationId, Principal, TaskId
+from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.events import ClusterEvent, newest_events
-from mesos_actor.protocol.messages.values import HugePages
+from mesos_actor.protocol.messages.values import Demand, HugePages
+from mesos_actor.protocol.resources.bundle import Resources
 
 
 def test_each_client_gets_half_of_the_rest_and_the_cluster_all_of_it() -> None:
@@ -62,3 +66,12 @@ def test_a_private_launch_has_only_the_huge_pages_that_it_names() -> None:
         named,
         HugePages(1 << 30, 0),
     )
+
+
+def test_costly_constraints_leave_checks_for_other_principals() -> None:
+    checks, demands = Suitability(lambda *_: "unmet"), [Demand(Role("r"), Resources(), 1, constraints=("a=b",))]
+    checks.renew(30)
+    eve, ann = (Wanted(demands, Kinds(), name) for name in ("eve", "ann"))
+
+    assert [checks.exclusion(eve, AgentId("a")) for _ in range(50)].count("unmet") == 10
+    assert checks.exclusion(ann, AgentId("a")) == "unmet"

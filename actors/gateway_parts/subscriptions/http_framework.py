@@ -218,6 +218,7 @@ class HttpFramework(Actor):
         if message.fatal or (message.reason, message.about) == ("malformed", "Subscribe"):
             # A driver that has moved to another gateway would abort on an error from this one.
             error = "" if message.reason == "moved" else REFUSALS.get(message.reason, message.text)
+            error = message.text if message.text.startswith("Principal ") else error  # from the access table
             self._end(ctx, error, removed=message.reason == "removed")
         elif message.leader and self.search.follow(message.leader):
             self._lose_leader(ctx)

@@ -82,7 +82,7 @@ class AttendedBatch(FedBatch):
     def on_error(self, reason: str, text: str) -> None:
         if self.framework_id:
             return
-        if not self.refusal:
+        if not self.refusal and reason != "unauthorized":  # that one is final
             note(f"mesos-actor: {text}; trying again for up to {self.timeout_s:g} s (--timeout)")
         self.refusal, self.activity.text = text, "waiting until the master accepts the run"
 

@@ -485,3 +485,15 @@ def test_submissions_and_exec_are_audited_and_a_flood_of_signals_hides_no_exec()
         "unauthorized",
     ) in lines
     assert sum(order.startswith("SignalContainer") for _, order, _ in lines) == MAX_HELD
+
+
+def test_an_http_framework_is_told_which_role_it_may_use() -> None:
+    sim = teams()
+    gateway = SimGateway(sim.world, [master.address for master in sim.masters], "gateway")
+    sim.run(1)
+    call = {"type": "SUBSCRIBE", "subscribe": {"framework_info": {"name": "f", "user": "web", "role": "ads"}}}
+    exchange = gateway.request("/api/v1/scheduler", json.dumps(call).encode(), JSON, "wendy")
+    sim.run(1)
+
+    assert b"set the role to one of: web" in b"".join(exchange.records)
+    assert rows(sim, "wendy", "audit")[-1]["order"] == "Subscribe name=f roles=ads user=web"

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 
 import pytest
 
+from mesos_actor.runtime.local_processes import LocalProcess
 from mesos_actor.testing import LocalCluster
 
 AGENT_RESOURCES = "cpus:4;mem:8192"
@@ -29,3 +31,23 @@ def two_agents(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluste
         patch.setenv("MESOS_ACTOR_MASTERS", cluster.masters)
         patch.setenv("MESOS_ACTOR_KEY_DIR", str(cluster.key_dir))
         yield cluster
+
+
+@pytest.fixture
+def limiting_agent(two_agents: LocalCluster) -> Iterator[str]:
+    """A third agent, which enforces memory limits. Yields the constraint that selects it. Needs cgroup v2:
+
+    scripts/vm -- .venv/integration-NAME/bin/pytest -c integrations/pytest.ini integrations/NAME -k out_of_memory
+    """
+    if not os.environ.get("MESOS_ACTOR_IN_VM"):
+        pytest.skip("needs cgroup v2; see limiting_agent in integrations/conftest.py")
+    command = [sys.executable, "-m", "mesos_actor", "start", "--as", "agent", "--isolation", "cgroups"]
+    command += ["--masters", two_agents.masters, "--work-dir", str(two_agents.file("limiting"))]
+    command += ["--ready-file", str(two_agents.file("limiting.ready")), "--resources", AGENT_RESOURCES]
+    agent = LocalProcess("limiting", two_agents.directory, command, two_agents.environment())
+    agent.start()
+    try:
+        agent.wait_ready()
+        yield "isolation==cgroups"
+    finally:
+        agent.stop()

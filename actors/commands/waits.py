@@ -9,6 +9,7 @@ from typing import Any
 from mesos_actor.actors.commands.queues import Queues
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.schedulers.constraints import first_unmet
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import OfferId, Role
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -49,7 +50,11 @@ class Waits:
 
     def on_agents(self, rows: Iterable[str]) -> None:
         """Report the oldest job that none of these agents could run even if it were idle."""
-        agents = [_as_offer(json.loads(row)) for row in rows]
+        try:
+            agents = [_as_offer(json.loads(row)) for row in rows]
+        except InvalidInput as error:  # a newer master's row must not end the jobs
+            self._say(f"jobs wait, and the list of agents cannot be read: {error}")
+            return
         for run, group in self._queues.fronts():
             allowed = [agent for agent in agents if first_unmet(group.constraints, agent) is None]
             if not agents:

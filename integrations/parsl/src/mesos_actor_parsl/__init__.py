@@ -1,0 +1,5 @@
+"""A Parsl execution provider that runs blocks of workers on a mesos-actor cluster. See docs/integrations/parsl.md."""
+
+from mesos_actor_parsl.provider import MesosActorProvider
+
+__all__ = ["MesosActorProvider"]

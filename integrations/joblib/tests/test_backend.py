@@ -174,7 +174,7 @@ def test_released_workers_leave_the_cluster() -> None:
     (kept,) = frameworks()
     release_workers()
 
-    assert not [row for row in query("", "", False, 30, "frameworks", {"framework_id": kept}) if row["connected"]]
+    assert [row["state"] for row in query("", "", False, 30, "frameworks", {"framework_id": kept})] == ["removed"]
 
 
 def test_options_of_parallel_reach_the_cluster_and_unknown_ones_are_refused() -> None:
@@ -190,3 +190,17 @@ def test_a_script_ends_although_its_workers_are_kept() -> None:
     ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
 
     assert ended.stdout == "[7]\n"
+
+
+def test_ctrl_c_ends_a_script_and_its_calls(two_agents: LocalCluster, tmp_path: Path) -> None:
+    script = (
+        "import joblib, mesos_actor_joblib, os, signal, sys\n"
+        "signal.signal(signal.SIGINT, signal.default_int_handler)\n"
+        "stay = lambda path: (os.symlink(str(os.getpid()), path), signal.pause())\n"
+        "joblib.Parallel(2, 'mesos-actor')([joblib.delayed(stay)(sys.argv[1])])"
+    )
+    with subprocess.Popen([sys.executable, "-c", script, tmp_path / "pid"], stderr=subprocess.PIPE) as process:
+        two_agents.until((tmp_path / "pid").is_symlink, 180)
+        process.send_signal(signal.SIGINT)
+        assert process.communicate()[1].endswith(b"KeyboardInterrupt\n")
+    two_agents.until(lambda: not read_process(int((tmp_path / "pid").readlink().name), "cmdline"))

@@ -174,7 +174,7 @@ class MesosActorCluster(SpecCluster):
         # `Adaptive` retires a worker before it tells the cluster, and asks for another one itself if it needs one.
         if not (exited_normally and self._adaptive is not None and self._adaptive.state == "running"):
             self.worker_spec.update(self.new_worker_spec())
-        self.loop.add_callback(self._correct_state)
+        self._correct_state()  # not awaited: it closes `worker`, which cancels this task
 
     def _on_refusal(self, error: Exception) -> None:
         """`Commands` refuses the options or has ended, so no worker can start any more."""

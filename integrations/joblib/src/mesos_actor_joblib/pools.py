@@ -69,7 +69,13 @@ class Pool:
                 raise
             self._executor = ClusterExecutor(**self.options)  # its framework was removed between two calls
             future = self._executor.submit(call)
-        future.add_done_callback(lambda done: self._callbacks.submit(self._on_answer, batch, results, done))
+        future.add_done_callback(partial(self._on_done, batch, results))
+
+    def _on_done(self, batch: PackedBatch, results: Results, done: Future[list[Any] | Missing]) -> None:
+        try:
+            self._callbacks.submit(self._on_answer, batch, results, done)
+        except RuntimeError:  # the interpreter is exiting, as after Ctrl-C, and has ended the thread
+            self._on_answer(batch, results, done)
 
     def _on_answer(self, batch: PackedBatch, results: Results, done: Future[list[Any] | Missing]) -> None:
         try:

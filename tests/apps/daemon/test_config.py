@@ -108,6 +108,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "volume_roots": "/srv/data, /scratch",
         "docker_volumes": "airflow=dags, airflow=logs",
         "confine_all": "true",
+        "trust_clients": "true",
         "container_subnet": "10.200.0.0/20",
         "log_json": "on",
         "log_level": "error",

@@ -294,7 +294,7 @@ def a_gang_is_told_its_ranks() -> None:
 
     fields = ("RANK", "SIZE", "LOCAL_RANK", "LOCAL_SIZE")
     found = sorted("".join(env[f"MESOS_ACTOR_GANG_{field}"] for field in fields) for env in told)
-    assert found in (sorted(ranks.split() * 2) for ranks in ("0302 1312 2301", "0301 1302 2312"))
+    assert found[::2] == found[1::2] and " ".join(found[::2]) in ("0302 1312 2301", "0301 1302 2312")
     for env in told:
         rank = env["MESOS_ACTOR_GANG_RANK"]
         assert env.get("MESOS_ACTOR_INDEX", rank) == rank

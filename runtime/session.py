@@ -187,6 +187,7 @@ class LoopHost:
         self._runtime = runtime
         self._mailbox = mailbox
         self._author = type(author).__name__
+        self._callbacks = author
         self._slow_s = author._slow_callback_s or SLOW_CALLBACK_S
         self._log = log
         self._loop = asyncio.get_running_loop()
@@ -217,8 +218,9 @@ class LoopHost:
 
     def _post(self) -> None:
         self._woken = False
-        with contextlib.suppress(Unavailable):  # the runtime is stopping, so the posted value is not needed
-            self._runtime.post(self._mailbox, Posted())
+        if not self._callbacks._over:
+            with contextlib.suppress(Unavailable):  # the runtime is stopping, so the posted value is not needed
+                self._runtime.post(self._mailbox, Posted())
 
 
 def client_session(author: A, driver: Callable[[LoopHost], CallbackActor], keys: Keys | None, log: Log) -> Session[A]:

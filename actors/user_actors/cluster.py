@@ -6,7 +6,7 @@ import abc
 import random
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol, Self, TypedDict, TypeVar, Unpack
+from typing import Any, NoReturn, Protocol, Self, TypedDict, TypeVar, Unpack
 
 import msgspec
 
@@ -28,7 +28,7 @@ from mesos_actor.actors.user_actors.frames import (
     Stop,
     Strategy,
 )
-from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound
+from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.resources.bundle import Resources
 
 A = TypeVar("A", bound=Actor)
@@ -102,6 +102,7 @@ class BaseCluster(abc.ABC):
         self.identity = f"program-{rng.getrandbits(64):016x}"
         self._rng = rng
         self._role = role
+        self._write_log = log
         self._timeout_s = timeout_s
         self._codec = Codec(self, make_array)
         self._owns_actors = self._is_closed = False
@@ -179,10 +180,15 @@ class BaseCluster(abc.ABC):
         try:
             self._drain(wait_s)
             if self._owns_actors:
-                self._order(Stop(self._token(), owner=self.identity), CLOSE_S)
+                self._order(Stop(self._token(), owner=self.identity), min(CLOSE_S, self._timeout_s or CLOSE_S))
+        except Unavailable as error:
+            self._write_log(f"this program's actors will end only after their timeout: {error}")
         finally:
             self._is_closed = True
             self._disconnect()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a cluster cannot be pickled")
 
     def __enter__(self) -> Self:
         return self
@@ -297,7 +303,8 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
     if ports is not None and (not ports or ports.step != 1):
         raise InvalidInput(f"lane_ports: {ports!r} is not a range of ports; give one such as range(7000, 7100)")
     amounts: dict[str, Any] = {"cpus": options.get("cpus", 0.1), "mem": options.get("mem_mb", 128)}
-    resources = Resources.of(**amounts | dict(options.get("resources", {})))
+    amounts.update(options.get("resources", {}))
+    resources = Resources.of(**amounts)
     if not resources:
         raise InvalidInput("cpus, mem_mb: an actor needs resources; make one of them positive")
     return Spec(

@@ -348,12 +348,12 @@ class Directory:
             entry.spec.class_name,
             entry.spec.group or "",
             entry.hostname,
-            entry.epoch - 1,
+            entry.epoch - 1 if entry.is_wanted or entry.agent_id else max(0, entry.epoch - 2),
             (entry.is_wanted and self.waits_for.get(name)) or entry.reason,
             entry.task_id if entry.agent_id else f"{name}.{entry.life}.{entry.epoch - 1}" * (entry.epoch > 1),
             sum(self._state[name].values()),
         )
-        return Location(info, entry.life, address)
+        return Location(info, entry.life, address, entry.epoch)
 
     def _room_error(self, needed_bytes: int) -> str:
         if self._size_bytes + needed_bytes <= MAX_NAMESPACE_BYTES:

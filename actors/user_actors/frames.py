@@ -171,7 +171,6 @@ class ActorInfo(Struct, frozen=True):
     group: str = ""
     hostname: str = ""
     restarts: int = 0
-    """How many incarnations have ended."""
     reason: str = ""
     """Why it waits, or why its last incarnation ended."""
     task_id: str = ""
@@ -185,11 +184,8 @@ class Location(Struct, frozen=True, omit_defaults=True):
     info: ActorInfo
     life: str = ""
     address: LaneAddress | None = None
-
-    @property
-    def epoch(self) -> int:
-        """The number of the current or next incarnation, from 1."""
-        return self.info.restarts + 1
+    epoch: int = 1
+    """The number of the current or next incarnation."""
 
     @property
     def is_over(self) -> bool:

@@ -18,7 +18,7 @@ class WorkerLinks:
     """Passes the frames from all workers to `on_frame`. Belongs to the thread of the running asyncio loop."""
 
     def __init__(self, on_frame: Callable[[bytes], None], log: Callable[[str], None]) -> None:
-        self.log = log
+        self._log = log
         self._on_frame = on_frame
         self._dialer = LaneDialer(MAX_FRAME_BYTES, MAX_SHARED_FRAMES)
         #: A worker's key -> whether its link was used since the last sweep; least recently used first.
@@ -35,6 +35,9 @@ class WorkerLinks:
             self._sweep_timer = self._sweep_timer or asyncio.get_running_loop().call_later(SWEEP_S, self._sweep)
         self._used[address.key] = True
         self._dialer.send(address.key, frame)
+
+    def log(self, text: str) -> None:
+        self._log(text)
 
     def hang_up(self, address: LaneAddress) -> None:
         self._close(address.key)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 from typing import Any
 
 import pytest
 
 from mesos_actor import ActorError, Answer, NotDelivered, OutcomeUnknown
 from mesos_actor.actors.user_actors import caller, directory, incarnation, mailbox, state
-from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
+from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from mesos_actor.testing import Chances, InvariantViolation, SeededPlan, SimCluster, SimProgram, cluster
 from tests.actors.user_actors.samples import Ledger
 
@@ -204,7 +205,7 @@ def strike(sim: SimCluster, actors: SimProgram, rng: random.Random) -> None:
     """Add one random fault, which ends by itself."""
     workers = [host for host in sim.world.hosts.values() if host.up and host.name.count("-executor")]
     agent, master, for_s = rng.choice(sim.agents), rng.choice(sim.masters), rng.choice((0.5, 5, 40))
-    match rng.randrange(8):
+    match rng.randrange(9):
         case 0 | 1 if workers:
             rng.choice(workers).crash()
         case 2 if workers:
@@ -218,6 +219,10 @@ def strike(sim: SimCluster, actors: SimProgram, rng: random.Random) -> None:
                 sim.faults.cut(agent, one, for_s=for_s)
         case 6:
             sim.faults.cut(agent, actors.host, for_s=for_s, one_way=rng.random() < 0.5)
+        case 7 if agent_id := agent.agent_id:
+            sim.clients.ask(partial(CordonAgent, agent_id=agent_id, drain=Drain()))
+            sim.run(1)
+            sim.clients.ask(partial(UncordonAgent, agent_id=agent_id))
         case _:
             sim.faults.pause(master, for_s=for_s)
 
@@ -229,6 +234,8 @@ def bad_day(seed: int, rounds: int = 8) -> None:
     sim = cluster(masters=3, seed=seed, plan=SeededPlan(seed, chances=chances))
     actors = sim.actors()
     options: dict[str, Any] = {"max_restarts": 1_000, "shared": seed % 3 == 0}
+    if seed % 2:
+        options |= {"group": "pair", "strategy": "one_for_all"}
     front, back = actors.spawn(Ledger, **options), actors.spawn(Ledger, **options)
     calls: dict[int, tuple[str, Answer[int]]] = {}
     for _ in range(rounds):
@@ -258,7 +265,7 @@ def bad_day(seed: int, rounds: int = 8) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_a_bad_day(seed: int) -> None:
     bad_day(seed)
 

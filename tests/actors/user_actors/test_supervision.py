@@ -71,6 +71,7 @@ def test_too_many_failures_end_the_group_and_a_new_spawn_gets_the_state() -> Non
     sim.run(3)
 
     assert [one.state for one in actors.actors()] == ["failed", "failed"]
+    assert actors.info(group[0]).restarts == 2
     with pytest.raises(NotDelivered, match=r"3 times in 30 s .*ValueError: as ordered"):
         group[0].ask(Ledger.read).result()
     assert actors.spawn_group(Ledger, 2, **options)[0].ask(Ledger.read).result() == [1]

@@ -1,0 +1,70 @@
+"""Classes of a script or notebook reach a worker, with the types that only their annotations name."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+SCRIPT = """
+from __future__ import annotations
+import dataclasses, pathlib, msgspec, mesos_actor
+from mesos_actor.apps.callables.modules import OwnModules
+from mesos_actor.apps.user_actors.packing import pack
+from beside import Label
+
+@dataclasses.dataclass
+class Inner:
+    label: Label
+
+@dataclasses.dataclass
+class Outer:
+    items: list[Inner]
+
+class Good(mesos_actor.Actor):
+    def first(self, outer: Outer) -> str:
+        return outer.items[0].label.text
+
+class Local(msgspec.Struct):
+    pass
+
+class UsesStruct(mesos_actor.Actor):
+    def take(self, local: Local) -> None: ...
+
+class UsesRef(mesos_actor.Actor):
+    def call(self) -> None:
+        good.tell("first")
+
+with mesos_actor.InProcessCluster() as cluster:
+    good = cluster.spawn(Good)
+    pathlib.Path("code").write_bytes(pack(Good, OwnModules())[0])
+    for kind in (UsesStruct, UsesRef):
+        try:
+            pack(kind, OwnModules())
+        except mesos_actor.InvalidInput as error:
+            print(error)
+"""
+WORKER = """
+import pathlib, mesos_actor
+from mesos_actor.apps.user_actors.code import load
+
+with mesos_actor.InProcessCluster() as cluster:
+    actor = cluster.spawn(load(pathlib.Path("../code").read_bytes(), pathlib.Path.cwd()))
+    print(actor.ask("first", {"items": [{"label": {"text": "arrived"}}]}).result())
+"""
+
+
+def printed(directory: Path, *arguments: str) -> list[str]:
+    return subprocess.check_output([sys.executable, *arguments], cwd=directory, text=True).splitlines()
+
+
+def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: Path) -> None:
+    (tmp_path / "beside.py").write_text("import msgspec\nclass Label(msgspec.Struct):\n    text: str\n")
+    (tmp_path / "script.py").write_text(SCRIPT)
+    (tmp_path / "sandbox").mkdir()
+
+    struct, reference = printed(tmp_path, "script.py")
+
+    assert "Local: a msgspec.Struct of __main__ cannot be sent; define it in a module" in struct
+    assert "cannot be pickled); pass references as arguments" in reference
+    assert printed(tmp_path / "sandbox", "-c", WORKER) == ["arrived"]

@@ -1,0 +1,225 @@
+"""The executor `mesos_actor_airflow.MesosActorExecutor`."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any
+
+from airflow.configuration import AIRFLOW_HOME
+from airflow.executors.base_executor import BaseExecutor, get_execution_api_server_url
+from airflow.executors.workloads import ExecuteTask
+from airflow.utils.state import TaskInstanceState
+
+from mesos_actor import Commands, DetachedJobs, InvalidInput, Job, JobState, LocalError, MesosActorError
+from mesos_actor_airflow.adoption import Adopted
+
+if TYPE_CHECKING:
+    from airflow.executors.workloads import ExecutorWorkload
+    from airflow.executors.workloads.types import WorkloadKey, WorkloadState
+    from airflow.models.taskinstance import TaskInstance
+
+SECTION = "mesos_actor"
+"""The section of airflow.cfg, and the key in a task's `executor_config`."""
+DEFAULT_OPTIONS = {"cpus": 1, "mem_mb": 1024, "kill_grace_s": 30}
+DEFAULT_FAILOVER_TIMEOUT_S = 7 * 86_400
+WORKLOAD_FILE = "workload.json"
+SCRIPT = f'file="$MESOS_SANDBOX/{WORKLOAD_FILE}"; chmod 600 "$file" && exec "$@" --json-path "$file"'
+"""The workload has a token for the execution API, so it travels as a file."""
+WORKER_MODULE = "airflow.sdk.execution_time.execute_workload"
+RESERVED_OPTIONS = ("command", "name", "files", "retries", "on_output")
+"""Arguments of `Commands.start` that only the executor sets. Airflow does the retrying."""
+
+
+class MesosActorExecutor(BaseExecutor):
+    """Runs task instances and callbacks as jobs of one `Commands`. They keep running when the scheduler stops.
+
+    A task instance reports its own result to Airflow's API server. The events of an executor matter only when that
+    report is missing: the job could not start, or was killed or lost.
+    """
+
+    supports_callbacks = True
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        #: Opened for the first workload: the API server makes executors too, and an idle scheduler leaves nothing.
+        self._commands: Commands | None = None
+        self._jobs: dict[WorkloadKey, Job] = {}
+        #: The workloads whose start Airflow has not been told of, with the state that it expects then.
+        self._starting: dict[WorkloadKey, WorkloadState] = {}
+        #: By framework id.
+        self._adopted: dict[str, Adopted] = {}
+        self._options: dict[str, Any] = {}
+
+    def start(self) -> None:
+        """Read the settings. Raises InvalidInput or AirflowConfigException."""
+        self._options = DEFAULT_OPTIONS | _checked(
+            self.conf.getjson(SECTION, "job_options", fallback={}), "job_options"
+        )
+
+    def _setting(self, key: str, default: str = "") -> str:
+        return self.conf.get(SECTION, key, fallback=default) or default
+
+    # -- starting ---------------------------------------------------------------------------------------------------
+
+    def _process_workloads(self, workload_items: Sequence[ExecutorWorkload]) -> None:
+        for workload in workload_items:
+            key = workload.key
+            if key in self.running:
+                continue  # a deferred task has resumed before the end of its first job is known; it stays queued
+            for queue in (self.queued_tasks, self.queued_callbacks):
+                queue.pop(key, None)  # type: ignore[arg-type]  # each queue has one kind of key
+            try:
+                self._jobs[key] = self._start_job(workload)
+            except (MesosActorError, TypeError) as error:  # TypeError: an unknown option
+                self._failed(key, f"The job cannot be started: {error}")
+            else:
+                self.running.add(key)
+                self._starting[key] = workload.running_state or TaskInstanceState.RUNNING
+
+    def _start_job(self, workload: ExecutorWorkload) -> Job:
+        name, own = "callback", {}
+        if isinstance(workload, ExecuteTask):
+            name = f"{workload.ti.dag_id}.{workload.ti.task_id}"
+            own = _checked((workload.ti.executor_config or {}).get(SECTION, {}), f"executor_config[{SECTION!r}]")
+        options = self._options | own
+        options["env"] = {**self._environment(), **self._options.get("env", {}), **own.get("env", {})}
+        options |= {"name": name, "files": {WORKLOAD_FILE: workload.model_dump_json()}}
+        command = ["/bin/sh", "-c", SCRIPT, "airflow", self._setting("python", sys.executable), "-m", WORKER_MODULE]
+        if self._commands is not None:
+            try:
+                return self._commands.start(command, **options)
+            except LocalError as error:
+                self.log.warning("Registering a new framework, because the last one has ended: %s", error)
+        self._commands = Commands(
+            self._setting("masters") or None,
+            name=f"airflow-{self.job_id}",
+            role=self._setting("role", "*"),
+            failover_timeout_s=self.conf.getint(SECTION, "failover_timeout_s", fallback=DEFAULT_FAILOVER_TIMEOUT_S),
+            key_dir=self._setting("key_dir") or None,
+        )
+        return self._commands.start(command, **options)
+
+    def _environment(self) -> dict[str, str]:
+        """What a worker needs of the scheduler's settings. The database and the signing keys are not among them."""
+        environment = {
+            "AIRFLOW_HOME": AIRFLOW_HOME,
+            "AIRFLOW__CORE__EXECUTION_API_SERVER_URL": get_execution_api_server_url(self.conf),
+        }
+        for section, key in (("core", "dags_folder"), ("core", "load_examples"), ("logging", "base_log_folder")):
+            environment[f"AIRFLOW__{section.upper()}__{key.upper()}"] = self.conf.get_mandatory_value(section, key)
+        return environment if self._setting("python") else environment | {"PATH": os.getenv("PATH", os.defpath)}
+
+    # -- following --------------------------------------------------------------------------------------------------
+
+    def sync(self) -> None:
+        """Turn the jobs' starts and ends into events. Does not block."""
+        for key, job in list(self._jobs.items()):
+            if job.done.done():
+                result = job.done.result()
+                self._forget(key)
+                self._ended(key, result.state, f"{job.id}: {result.message}")
+            elif job.state is JobState.RUNNING and job.location is not None and key in self._starting:
+                # Airflow stores this as the external executor id, and hands it to a scheduler that adopts the task.
+                external_id = f"{job.location.framework_id}/{job.location.task_id}"
+                self.change_state(key, self._starting.pop(key), external_id, remove_running=False)
+        for framework_id, adopted in list(self._adopted.items()):
+            self._sync_adopted(framework_id, adopted)
+
+    def _sync_adopted(self, framework_id: str, adopted: Adopted) -> None:
+        try:
+            ended = adopted.poll()
+        except MesosActorError as error:
+            self.log.warning("The adopted tasks of framework %s cannot be seen: %s", framework_id, error)
+            return
+        for key, state in ended.items():
+            if state is None:
+                self.running.discard(key)  # its heartbeats decide
+            else:
+                self._ended(key, state, f"see: mesos-actor tasks --framework {framework_id}")
+        if not adopted.tasks:
+            del self._adopted[framework_id]
+            if adopted.is_idle:
+                adopted.jobs.close().add_done_callback(self._log_failure)
+
+    def _ended(self, key: WorkloadKey, state: JobState, why: str) -> None:
+        if state is JobState.FINISHED:
+            self.success(key)
+        else:
+            self._failed(key, f"The job is {state}: {why}")
+
+    def _failed(self, key: WorkloadKey, why: str) -> None:
+        self.log.error("%s: %s", key, why)
+        self.fail(key, why)  # the scheduler copies `why` to the task instance's audit log
+
+    def _log_failure(self, order: Future[None]) -> None:
+        if (error := order.exception()) is not None:
+            self.log.warning("An order for adopted tasks has failed: %s", error)
+
+    def try_adopt_task_instances(self, tis: Sequence[TaskInstance]) -> Sequence[TaskInstance]:
+        """Adopt the running task instances of a scheduler that has ended. Returns the others, which Airflow resets."""
+        others = []
+        for ti in tis:
+            framework_id, _, task_id = (ti.external_executor_id or "").partition("/")
+            if not task_id or ti.state == TaskInstanceState.QUEUED:
+                others.append(ti)  # its id may be of the job before a deferral
+                continue
+            if framework_id not in self._adopted:
+                jobs = DetachedJobs(
+                    framework_id, self._setting("masters") or None, key_dir=self._setting("key_dir") or None
+                )
+                self._adopted[framework_id] = Adopted(jobs)
+            self._adopted[framework_id].tasks[ti.key] = task_id
+            self.running.add(ti.key)
+            self.log.info("Adopted %s, which runs as task %s", ti.key, task_id)
+        return others
+
+    # -- ending -----------------------------------------------------------------------------------------------------
+
+    def change_state(
+        self, key: WorkloadKey, state: WorkloadState, info: Any = None, remove_running: bool = True
+    ) -> None:
+        """Record an event. The scheduler calls this to give up a task without heartbeats, whose job is then killed."""
+        if remove_running:
+            self._kill(key)
+        super().change_state(key, state, info, remove_running)
+
+    def revoke_task(self, *, ti: TaskInstance) -> None:
+        """Kill and forget a task instance that is stuck in the queue, without an event."""
+        self.queued_tasks.pop(ti.key, None)
+        self.running.discard(ti.key)
+        self._kill(ti.key)
+
+    def _kill(self, key: WorkloadKey) -> None:
+        if (job := self._forget(key)) is not None:
+            job.kill()
+        for adopted in self._adopted.values():
+            if (task_id := adopted.tasks.pop(key, None)) is not None:
+                adopted.jobs.kill(task_id).add_done_callback(self._log_failure)
+
+    def _forget(self, key: WorkloadKey) -> Job | None:
+        self._starting.pop(key, None)
+        return self._jobs.pop(key, None)
+
+    def end(self) -> None:
+        """Leave the cluster. Running jobs go on, for the next scheduler to adopt."""
+        if self._commands is not None:
+            self._commands.detach()
+
+    def terminate(self) -> None:
+        """Kill all jobs, and leave the cluster."""
+        for key in list(self.running):
+            self._kill(key)
+        if self._commands is not None:
+            self._commands.close()
+
+
+def _checked(options: object, where: str) -> dict[str, Any]:
+    """Raises InvalidInput unless `options` may be passed to `Commands.start`, which checks their values."""
+    if not isinstance(options, dict) or not isinstance(options.get("env", {}), dict):
+        raise InvalidInput(f'{where}: {options!r} is not valid; write an object such as {{"cpus": 2, "env": {{}}}}')
+    if reserved := sorted(set(options).intersection(RESERVED_OPTIONS)):
+        raise InvalidInput(f"{where}: the executor sets {reserved[0]!r} itself; leave it out")
+    return options

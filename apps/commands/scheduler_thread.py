@@ -11,7 +11,7 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from mesos_actor.actors.commands.results import JobResult, JobState
 from mesos_actor.actors.commands.runs import JobRun
@@ -26,9 +26,9 @@ MAX_JOBS = 100_000
 T = TypeVar("T")
 
 
-def promise() -> Future[T]:
+def promise() -> Future[Any]:
     """A future that cannot be cancelled, so that one caller's timeout does not take the result from the others."""
-    future: Future[T] = Future()
+    future: Future[Any] = Future()
     future.set_running_or_notify_cancel()
     return future
 

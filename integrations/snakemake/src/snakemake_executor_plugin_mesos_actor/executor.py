@@ -121,7 +121,7 @@ class Executor(RemoteExecutor):
         """Leave the cluster."""
         self._stop_checking()
         self._commands.close()
-        super().shutdown()
+        super().shutdown()  # type: ignore[no-untyped-call]
 
     def _stop_checking(self) -> None:
         with self.lock:

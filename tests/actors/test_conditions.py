@@ -6,6 +6,9 @@ import pytest
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master_parts.membership.agent_conditions import bounded, lasting
+from mesos_actor.apps.cli.views.problems import problem_lines
+from mesos_actor.apps.cli.views.status_view import summary_lines
+from mesos_actor.apps.terminal.style import PLAIN
 from mesos_actor.protocol.ids import AgentId, Term
 from mesos_actor.protocol.messages.agents import Ping, Pong, RegisterAgent
 from mesos_actor.protocol.messages.containers import LaunchContainer, ReportCondition
@@ -113,7 +116,9 @@ def test_operators_see_kind_text_and_age() -> None:
     assert agent["conditions"] == [
         {"kind": "disk", "text": "it is full", "since_us": since_us, "blocks_launches": True}
     ]
-    assert world.ask("status")[0]["warnings"] == ["a: it is full (for 1 min)"]
+    (status,) = world.ask("status")
+    assert status["warnings"] == ["a: it is full (for 1 min)"]
+    assert " ".join([*problem_lines(status), *summary_lines(status, PLAIN)]).lower().count("it is full") == 1
     (refusal,) = (row for row in world.ask("why", framework_id=framework) if row["kind"] == "agent")
     assert refusal["reason"] == "agent-not-ready"
     assert refusal["text"] == "the agent launches nothing: it is full (for 1 min)"

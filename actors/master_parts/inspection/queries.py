@@ -186,18 +186,20 @@ def status_row(view: View) -> Row:
             *(f"{one.text} ({lasting(one.since_us, view.now_us)})" for one in view.conditions),
             *_warnings(here, view.now_us),
         ],
+        "other_warnings": _warnings(here, view.now_us, with_conditions=False),
         "now_us": view.now_us,
     }
 
 
-def _warnings(agents: Iterable[AgentEntry], now_us: int) -> list[str]:
-    """The agents' warnings for operators: each text once, with the hosts that report it."""
+def _warnings(agents: Iterable[AgentEntry], now_us: int, with_conditions: bool = True) -> list[str]:
+    """The agents' warnings for operators: each text once, with the hosts that report it. Conditions are also
+    problems, so `other_warnings`, which `status` prints below its problems, is without them."""
     hosts: dict[str, list[str]] = {}
     since_us: dict[str, int] = {}
     for agent in agents:
         if agent.info.warning:
             hosts.setdefault(agent.info.warning, []).append(agent.info.hostname)
-        for condition in agent.conditions:
+        for condition in agent.conditions if with_conditions else ():
             hosts.setdefault(condition.text, []).append(agent.info.hostname)
             begun_us = condition.since_us + agent.shift_us
             since_us[condition.text] = min(begun_us, since_us.get(condition.text, now_us))

@@ -38,7 +38,7 @@ def print_status(masters: str, key_dir: str, insecure: bool, timeout_s: float, a
     (row,) = query(masters, key_dir, insecure, timeout_s, "status", {})
     if row["frameworks"]["disconnected"]:
         gone = query(masters, key_dir, insecure, timeout_s, "frameworks", {"state": "disconnected"})
-        row = {**row, "warnings": [*row.get("warnings", ()), *_missing(gone)]}
+        row = {**row, **{name: [*row[name], *_missing(gone)] for name in ("warnings", "other_warnings") if name in row}}
     if as_json:
         print_object(row, True)
         return
@@ -74,7 +74,8 @@ def summary_lines(status: Row, style: Style) -> Iterator[str]:
         fraction = used.get(name, 0) / total[name]
         bar = f"{style.bar(fraction, BAR_LENGTH)} " if style.width >= 3 * BAR_LENGTH else ""
         yield f"{printable(name):<{indent}}{bar}{usage(name, used.get(name, 0), total[name])} used ({fraction:.0%})"
-    yield from (wrapped("warning", text) for text in status.get("warnings", ()))
+    # A master of an earlier release has only `warnings`.
+    yield from (wrapped("warning", text) for text in status.get("other_warnings", status.get("warnings", ())))
 
 
 def _counts(counts: dict[str, int]) -> str:

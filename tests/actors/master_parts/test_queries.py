@@ -73,7 +73,7 @@ def test_what_operators_should_know_is_shown_for_as_long_as_it_is_so() -> None:
         world.agent(name)
 
     [row] = world.ask("status")
-    assert row["warnings"][0] == "h1, h2, h3 and 1 more: tasks are not kept apart"
+    assert row["other_warnings"][0] == row["warnings"][0] == "h1, h2, h3 and 1 more: tasks are not kept apart"
     assert (len(row["warnings"]), row["warnings"][-1]) == (11, "and 1 other warnings: see `agents --json`")
     assert {agent["isolation"] for agent in world.ask("agents")} == {"process"}
     for name in ("h1", "h2", "h3", "h4"):

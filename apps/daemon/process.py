@@ -320,7 +320,7 @@ class Daemon:
         history = None
         if keeps_history := self.config.master.history_max_age_ms > 0:
             own = own_master(self.config, self.part, own_hosts(self.config.masters))
-            history = self.history = history_port(runtime, self.config, own, self._directory())
+            history = self.history = history_port(runtime, lambda: self.config, own, self._directory())
 
         def master() -> Master:
             settings = self.config.master  # a reload may have changed them

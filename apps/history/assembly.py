@@ -18,13 +18,16 @@ LOW_FACTOR = 2
 """The history stops at this multiple of `disk_low_bytes`, before the master reports a full disk."""
 
 
-def history_port(runtime: Runtime, config: StartConfig, own: str, work_dir: Path) -> HistoryPort:
-    """Return the port of the master `own`. Raises ConfigError if tracing is asked for and not installed."""
-    settings = config.master
+def history_port(runtime: Runtime, running: Callable[[], StartConfig], own: str, work_dir: Path) -> HistoryPort:
+    """Return the port of the master `own`. `running` returns the settings, which a reload may change.
+
+    Raises ConfigError if tracing is asked for and not installed.
+    """
+    config = running()
     return HistoryPort(
         own,
         config.masters,
-        lambda _outlet: FileDatabase(work_dir / DIRECTORY, LOW_FACTOR * settings.disk_low_bytes),
+        lambda _outlet: FileDatabase(work_dir / DIRECTORY, lambda: LOW_FACTOR * running().master.disk_low_bytes),
         retention_of(config),
         _tracer(runtime, config.otlp_endpoint) if config.otlp_endpoint else None,
     )

@@ -25,10 +25,10 @@ WRITING = f"PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA journal
 
 
 class FileDatabase:
-    """Implements port.Database in `directory`. Nothing is written while its file system has less than `low_bytes`
+    """Implements port.Database in `directory`. Nothing is written while its file system has less than `low_bytes()`
     free (on a small one, a tenth of its size), so that the history cannot take the registry's space."""
 
-    def __init__(self, directory: Path, low_bytes: int) -> None:
+    def __init__(self, directory: Path, low_bytes: Callable[[], int]) -> None:
         self._directory = directory
         self._low_bytes = low_bytes
         self._is_closed = False
@@ -60,7 +60,7 @@ class FileDatabase:
     def check_room(self) -> None:
         disk = os.statvfs(self._directory.parent)
         free_bytes, size_bytes = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
-        if free_bytes < min(self._low_bytes, size_bytes // 10):
+        if free_bytes < min(self._low_bytes(), size_bytes // 10):
             raise OSError(errno.ENOSPC, "the disk is nearly full")
 
     def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:

@@ -58,12 +58,13 @@ class Downloads:
         if not uri.cache:
             return self._download(uri, directory, max_bytes, cancelled)
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
+        limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(directory).total // DISK_SHARE)
         with self._claim(key, cancelled):
             with self._changed:
+                self.shrink(limit_bytes)  # a reload may have lowered the limit
                 if key in self._entries:
                     self._entries[key] = self._entries.pop(key)
                     return _reopened(self._entries[key][0])
-            limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(directory).total // DISK_SHARE)
             file = self._download(uri, directory, max_bytes, cancelled)
             if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 from pathlib import Path
 
 from tests.cluster.real_cluster import Cluster, until
@@ -53,3 +54,17 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
         ("local", "ReloadSettings", ["agent.gc_delay_ms=604800000", "master.max_frameworks=9"], "ok"),
     ]
     bare.ok("access", "set", "olga", "--rights", "view")  # needs version 4 of the registry
+
+
+def test_the_ports_use_reloaded_settings(bare: Cluster) -> None:
+    file, work_dir = Path(bare.file("c.toml", "")), bare.directory / "w"
+    bare.start("one", "--config", str(file), "--port", "0", "--work-dir", str(work_dir), "--isolation", "process")
+    bare.masters = bare.ready("one")["address"]
+    file.write_text(f'[agent]\nfetcher_stall_timeout = "50ms"\noutput_file_bytes = {1 << 20}\n')
+    bare.ok("reload")
+
+    bare.batch("loud", shell=f"head -c {2 << 20} /dev/zero; sleep 86400")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        ended = bare.cli("run", "--cpus", "0.1", "--uri", f"http://127.0.0.1:{silent.getsockname()[1]}/a", "--", "true")
+    assert "(fetcher_stall_timeout)" in ended.err, ended
+    until(lambda: list(work_dir.rglob("stdout.1")), "the output is rotated")

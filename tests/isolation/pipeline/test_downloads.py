@@ -71,6 +71,14 @@ def test_the_cache_shares_downloads_and_evicts_the_least_recently_used(server: S
     downloads.shrink(0)
 
 
+def test_a_lowered_limit_evicts_even_if_no_new_file_is_cached(server: Server, tmp_path: Path) -> None:
+    downloads = Downloads()
+    for limit_bytes in (10, 10, 1):
+        downloads.settings = ContainerSettings(fetcher_cache_bytes=limit_bytes)
+        downloads.open(parse_uri(f"{server.url}/a#cache"), tmp_path, 100, NEVER).close()
+    assert server.paths == ["/a", "/a"]
+
+
 def test_wrong_content_is_not_cached_and_a_query_is_not_shown(server: Server, tmp_path: Path) -> None:
     server.responses.append(OK + b"right")
     uri = parse_uri(f"{server.url}/a%20b?token=secret#sha256={hashlib.sha256(b'right').hexdigest()}")

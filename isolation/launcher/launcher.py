@@ -54,6 +54,9 @@ LAUNCHES_A_TURN = 24
 
 LAUNCHING_S_A_TURN = 0.02
 
+MAX_WAIT_S = 86_400.0
+"""Limit on one wait. epoll refuses more than 24 days, and a kill's grace period may be longer."""
+
 MAX_UNSENT_BYTES = 64 << 20
 """Send buffer limit. An agent that does not read is disconnected, and gets the full state when it reconnects."""
 
@@ -225,7 +228,7 @@ class Launcher:
         times = [t for t in (self._watcher.next_time(), self._delay.until_s) if t is not None]
         if not self._watcher.running and self._agent is None:
             times.append(self._idle_since + self._idle_s)
-        return max(0.0, min(times) - time.monotonic()) + 0.0005 if times else None
+        return min(max(0.0, min(times) - time.monotonic()) + 0.0005, MAX_WAIT_S) if times else None
 
     def _drain_wakeups(self) -> None:
         try:

@@ -104,6 +104,15 @@ def test_descendants_get_the_rest_of_the_grace_when_the_command_ends_first(
     assert (real.sandbox(A) / "late").read_text() == "done\n"
 
 
+@pytest.mark.parametrize("grace_ms", [2**31, 2**62])
+def test_a_long_grace_period_does_not_end_the_launcher(real: RealBench, make_launch: Launch, grace_ms: int) -> None:
+    real.send(make_launch(A, shell("trap 'sleep 0.1; exit 7' TERM; echo $$ >> pids; while :; do sleep 0.01; done")))
+    pids_in(real, "pids")
+    real.send(KillContainer(A, grace_ms=grace_ms + 60_000))
+
+    assert real.expect(ContainerExited, A) == ContainerExited(A, exit_status=7, killed=True)
+
+
 def test_stopped_command_is_continued_to_handle_the_kill(real: RealBench, make_launch: Launch) -> None:
     real.send(make_launch(A, shell("trap 'exit 7' TERM; kill -STOP $$; while :; do sleep 0.01; done")))
     status = Path(f"/proc/{real.expect(ContainerStarted, A).pid}/status")

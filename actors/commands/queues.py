@@ -10,11 +10,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.allocator.demand import MAX_SHAPES_PER_ROLE
 from mesos_actor.actors.commands.runs import JobRun
 from mesos_actor.actors.schedulers.batch_order import Group
 from mesos_actor.actors.schedulers.constraints import Constraint, site_of, with_constraints
-from mesos_actor.actors.schedulers.scoring import Placement
+from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES, Placement
 from mesos_actor.actors.schedulers.specs import TaskSpec
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.values import Demand, Offer
@@ -121,4 +123,14 @@ class Queues:
         """The demand to declare. With more kinds than the master considers it is empty, which asks for all offers."""
         if len(fronts := self.fronts()) > MAX_SHAPES_PER_ROLE:
             return []
-        return with_constraints((group.demand(role), group.constraints) for _, group in fronts)
+        return with_constraints((_demand(group, role), group.constraints) for _, group in fronts)
+
+
+def _demand(group: Group, role: Role) -> Demand:
+    """Jobs arrive one by one, and the master does not know where the earlier ones run. So `spread` asks for as many
+    more agents as are in use: then an unused one is among the offers."""
+    demand = group.demand(role)
+    if demand.gang or demand.spare or not demand.spread:
+        return demand
+    spare = min(group.placement.agents_in_use, EXTRA_CANDIDATES)
+    return replace(demand, count=demand.count + spare, spare=spare)

@@ -59,6 +59,11 @@ class Placement:
         """The number of counted tasks on an agent."""
         return self._counts["agent"][agent_id]
 
+    @property
+    def agents_in_use(self) -> int:
+        """The number of agents with counted tasks."""
+        return len(self._counts["agent"])
+
     def score(self, site: Site) -> tuple[int, int]:
         """The score of a site for the next task; higher is better."""
         on_agent = self._counts["agent"][site["agent"]]

@@ -136,6 +136,8 @@ class SchedulerThread:
     def join(self) -> None:
         """Wait for the end of the run, unless the caller is a callback in the scheduler's thread."""
         if threading.current_thread() is not self._thread:
+            # Before Python 3.13, a join that Ctrl-C interrupts makes all later joins return at once.
+            self.ended.result()
             self._thread.join()
 
     def refuse_blocking(self, what: str) -> None:

@@ -85,11 +85,18 @@ def _callbacks_cannot_break_the_scheduler() -> None:
 
 
 def _the_exit_of_the_interpreter_kills_the_jobs() -> None:
+    """Also after Ctrl-C has interrupted a wait for the jobs."""
     program = """
-import mesos_actor
-job = mesos_actor.Commands().start(["sleep", "600"])
+import contextlib, signal, mesos_actor
+commands = mesos_actor.Commands()
+job = commands.start(["sleep", "600"])
 job.started.result()
 job.done.add_done_callback(lambda done: print(done.result().state, done.result().signal))
+signal.signal(signal.SIGALRM, signal.default_int_handler)
+commands.close(kill=False, wait=False)
+with contextlib.suppress(KeyboardInterrupt):
+    signal.setitimer(signal.ITIMER_REAL, 0.1)
+    commands.close(kill=False)
 """
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT_S, check=True)
 

@@ -101,3 +101,13 @@ def test_detach_keeps_the_framework_only_for_launched_jobs(has_launched: bool) -
     assert leader is not None and bench.host.ended
     left = [[task.state for task in framework.tasks.values()] for framework in leader.actor.cluster.frameworks.values()]
     assert left == ([["RUNNING"]] if has_launched else [])
+
+
+def test_small_jobs_do_not_starve_a_gang_of_one() -> None:
+    bench = Bench(1, resources="cpus:2;mem:1024")
+    small = [bench.submit("sleep", str(2 + number % 3), cpus=0.5) for number in range(30)]
+    bench.sim.run(1)
+    (large,) = gang_of(bench, SHORT, cpus=2)
+
+    assert bench.result(large).ok
+    assert small[-1].attempt is None and bench.result(small[-1]).ok

@@ -80,6 +80,18 @@ def test_results_tell_how_a_command_ended() -> None:
     assert (missing.state, missing.returncode) == (FAILED, 255)
 
 
+@pytest.mark.parametrize("gap_s", [0, 0.001, 0.003, 0.03, 2])
+def test_jobs_that_are_started_one_by_one_are_spread(gap_s: float) -> None:
+    bench = Bench(4)
+    jobs = []
+    for _ in range(4):
+        jobs.append(bench.submit("sleep", "600", cpus=0.1))
+        bench.sim.run(gap_s)
+    bench.sim.until(lambda: all(job.attempt for job in jobs))
+
+    assert len({host_of(job) for job in jobs}) == 4
+
+
 def test_jobs_are_spread_keep_their_constraints_and_wait_in_order() -> None:
     bench = Bench(resources="cpus:2;mem:1024;ports:[7000-7009]")
     apart = [

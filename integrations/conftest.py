@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from collections.abc import Iterator
 
@@ -13,6 +14,19 @@ from mesos_actor.testing import LocalCluster
 
 AGENT_RESOURCES = "cpus:4;mem:8192"
 """What each agent declares. The agents use process isolation, so the host need not have as much."""
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
+
+
+def pytest_configure() -> None:
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that the fixtures stop their clusters."""
+
+    def interrupt(*_: object) -> None:
+        for number in STOP_SIGNALS:  # a second signal must not interrupt the clean-up
+            signal.signal(number, lambda *_: None)
+        raise KeyboardInterrupt
+
+    for number in STOP_SIGNALS:
+        signal.signal(number, interrupt)
 
 
 @pytest.fixture(scope="session")

@@ -6,7 +6,7 @@ redundant data is consistent.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Container, Hashable
 from operator import add, sub
 from typing import NamedTuple
 
@@ -102,15 +102,16 @@ class AllocatorState:
         """Whether `client` has a higher priority than `other`, in the same team."""
         return self.priority_of(client) > self.priority_of(other) and self.team_of(client) == self.team_of(other)
 
-    def priority_ranges(self) -> PriorityRanges:
-        """The priorities of each team as they are now. This visits every client, unless there are no priorities."""
+    def priority_ranges(self, unplaceable: Container[RoleMember] = ()) -> PriorityRanges:
+        """The priorities of each team as they are now. This visits every client, unless there are no priorities.
+        The clients in `unplaceable` do not count as waiting."""
         lowest: dict[Hashable, int] = {}
         highest: dict[Hashable, int] = {}
         for client in self.tree.clients() if self.prioritized else ():
             team, priority = self.team_of(client), self.priority_of(client)
             if client.holds:
                 lowest[team] = min(priority, lowest.get(team, priority))
-            if client in self.waiting:
+            if client in self.waiting and client not in unplaceable:
                 highest[team] = max(priority, highest.get(team, priority))
         return PriorityRanges(self, lowest, highest)
 

@@ -4,5 +4,5 @@
 and queries. `preemption` makes room for waiting tasks: `sites` describes the agents, and `victims` plans.
 `gang_launches` launches all or nothing, and `principal_limits` bounds tasks and offers. The allocator's side is in
 allocator/policy.py. `oversubscription` is the agent's part that lends unused resources, and `revocable` is the
-master's. See docs/quotas.md.
+master's. `unplaceable` finds demand that can run nowhere. See docs/quotas.md.
 """

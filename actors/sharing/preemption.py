@@ -27,6 +27,7 @@ from mesos_actor.actors.master_parts.offers import CLAIMS_PASS_US, Offers
 from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.sites import Sites, is_ending
+from mesos_actor.actors.sharing.unplaceable import unplaceable_clients
 from mesos_actor.actors.sharing.victims import Holding, Need, Planner, Site
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.agents import ShutdownExecutor
@@ -91,6 +92,9 @@ class Preemption:
         #: the clients that were below their fair share at the last look, and when to look again
         self._behind: list[RoleMember] = []
         self._behind_until_us = 0
+        #: the clients that no agent could serve at the last look, and when to look again
+        self._unplaceable: set[RoleMember] = set()
+        self._unplaceable_until_us = 0
         self._work = 0
         if offers.policy is not None:
             self.state: AllocatorState = offers.policy.state
@@ -102,7 +106,7 @@ class Preemption:
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self.cluster.flush()
         self.state.refresh()
-        ranges = self.state.priority_ranges()
+        ranges = self._priority_ranges(ctx)
         for effort in list(self.efforts.values()):
             self._follow_victims(ctx, effort)
             if self._is_over(ctx, effort, ranges):
@@ -119,6 +123,13 @@ class Preemption:
             self._hold(ctx, ranges)
         if self.efforts or self._work <= 0:
             self.tables.timers.arm(ctx, "claims", CLAIMS_PASS_US)
+
+    def _priority_ranges(self, ctx: Context) -> PriorityRanges:
+        """The priorities that count for holds. Work that can run nowhere would deny its team every hold, for ever."""
+        if self.state.prioritized and self._starving and ctx.now_us >= self._unplaceable_until_us:
+            self._unplaceable = unplaceable_clients(self.state)
+            self._unplaceable_until_us = ctx.now_us + RETRY_US
+        return self.state.priority_ranges(self._unplaceable)
 
     # -- beginning
 

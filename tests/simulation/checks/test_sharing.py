@@ -368,6 +368,17 @@ def test_small_tasks_starve_a_large_one_unless_resources_are_held_for_it(holds: 
     assert all(running(flood) or preempted(flood) == 0 for flood in floods)
 
 
+@pytest.mark.parametrize(("count", "fields"), [(1, {"cpus": 5}), (1, {"constraints": ["a==b"]}), (5, {"gang": True})])
+def test_a_higher_priority_that_can_run_nowhere_prevents_no_hold(count: int, fields: dict[str, Any]) -> None:
+    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
+    submit(sim, count, 1, "nowhere", priority=1, **fields)
+    for seconds in (0.7, 1.1, 1.3):
+        submit(sim, 200, seconds, "flood", max_running=2)
+    sim.run(2)
+    large = submit(sim, 1, 1, "large", cpus=4)
+    sim.until(lambda: large.ended, 30)
+
+
 def test_limits_of_a_principal() -> None:
     sim = cluster(agents=3, master={"max_tasks_per_principal": 2, "max_offers_per_principal": 1})
     batches = [submit(sim, 60, 0.01, by="ann") for _ in range(2)]

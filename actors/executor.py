@@ -97,7 +97,7 @@ class Executor(Callbacks):
     # -- callbacks --------------------------------------------------------------------------------------------------
 
     def on_registered(self) -> None:
-        """Called after registration with the agent: at the start, and after each agent restart."""
+        """Called after registration with the agent: before any task or message, and after each agent restart."""
 
     def on_launch(self, task: Task) -> None:
         """Run this task: report RUNNING if it takes a while, and exactly one terminal state. Must be overridden; must
@@ -199,7 +199,7 @@ class ExecutorActor(CallbackActor):
         #: Task that is being killed -> the shortest grace period requested.
         self.kills: dict[TaskId, int] = {}
         self.stopping = False
-        self._shutting_down = False
+        self._shutting_down = self._has_registered = False
         self._updates = 0
         self._retries_us = Backoff(UPDATE_RETRY_US, UPDATE_RETRY_MAX_US)
         self.guards = {**self.guards, Sender.AGENT: self._from_agent}
@@ -232,7 +232,7 @@ class ExecutorActor(CallbackActor):
     @handles(ExecutorRegistered, sender=Sender.AGENT)
     def on_registered(self, ctx: Context, sender: Address, message: ExecutorRegistered) -> None:
         """Resend the updates at once: the previous link may have lost them."""
-        again, self.connected = self.connected, True
+        again, self.connected, self._has_registered = self.connected, True, True
         ctx.cancel_timer("register")
         ctx.cancel_timer("give-up")
         self.author.agent_id, self.author.data = message.agent_id, message.executor.data
@@ -264,8 +264,12 @@ class ExecutorActor(CallbackActor):
 
     @handles(LaunchTasks, sender=Sender.AGENT)
     def on_launch(self, ctx: Context, sender: Address, message: LaunchTasks) -> None:
-        """A task that is delivered again is not run again."""
-        if self._silent():
+        """A task that is delivered again is not run again.
+
+        Tasks that arrive before the first `ExecutorRegistered` are ignored, because the author does not know its `data`
+        yet. The agent delivers them again with its answer to the next registration.
+        """
+        if self._silent() or not self._has_registered:
             return
         for task in message.tasks:
             if task.task_id in self.tasks or task.task_id in self.unheard:
@@ -291,7 +295,8 @@ class ExecutorActor(CallbackActor):
 
     @handles(ToExecutor, sender=Sender.AGENT)
     def on_to_executor(self, ctx: Context, sender: Address, message: ToExecutor) -> None:
-        self.call(ctx, "on_message", message.data)
+        if self._has_registered:
+            self.call(ctx, "on_message", message.data)
 
     @handles(ShutdownYourself, sender=Sender.AGENT)
     def on_shutdown(self, ctx: Context, sender: Address, message: ShutdownYourself) -> None:

@@ -129,6 +129,21 @@ def test_it_registers_again_and_again_until_answered() -> None:
     assert bench.timer("register") == []
 
 
+def test_nothing_reaches_the_author_before_a_lost_registration_is_repeated() -> None:
+    bench = Bench()
+    bench.start()
+
+    bench.launch("t1")
+    bench.get(ToExecutor(FRAMEWORK, AgentId("c0-S1"), EXECUTOR, b"hi"))
+    bench.get(KillExecutorTask(TaskId("t1"), 0))
+    # It claims no task, so the agent delivers the task again.
+    assert sent(bench.timer("register")) == [RegisterExecutor(FRAMEWORK, EXECUTOR, CONTAINER)]
+    bench.get(REGISTERED)
+    bench.launch("t1")
+
+    assert bench.executor.calls == [("on_registered",), ("on_launch", "t1")]
+
+
 def test_a_launch_reports_its_states_once_each() -> None:
     bench = Bench(on_launch=tell(TaskState.RUNNING))
     bench.register()

@@ -181,7 +181,7 @@ class BaseCluster(abc.ABC):
             self._drain(wait_s)
             if self._owns_actors:
                 self._order(Stop(self._token(), owner=self.identity), min(CLOSE_S, self._timeout_s or CLOSE_S))
-        except Unavailable as error:
+        except (Unavailable, InvalidInput) as error:
             self._write_log(f"this program's actors will end only after their timeout: {error}")
         finally:
             self._is_closed = True
@@ -235,8 +235,14 @@ class BaseCluster(abc.ABC):
             msgspec.json.decode(msgspec.json.encode(order), type=Spawn)
         except msgspec.ValidationError as error:
             raise InvalidInput(f"spawn: {error}".replace("$.spec.", "")) from None
-        self._owns_actors |= bool(spec.owner)
-        self._order(order)
+        is_refused = False
+        try:
+            self._order(order)
+        except InvalidInput:
+            is_refused = True
+            raise
+        finally:  # after a timeout or an interrupt, the actors may exist
+            self._owns_actors |= bool(spec.owner) and not is_refused
         return [Ref(name, self) for name in names]
 
     def _order(self, order: Order, timeout_s: float | None = None) -> list[Location]:

@@ -181,7 +181,7 @@ class ActorSupervisor(Framework):
             self.suppress()
         elif has_new:
             for name in names:
-                self.directory.waits_for.setdefault(name, "no offer has come yet")
+                self.directory.waits_for.setdefault(name, f"no offer has come yet; see: mesos-actor why {self.name}")
             self.revive()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:

@@ -44,6 +44,17 @@ class ActorFuture(Future[Any]):
     def cancel(self) -> bool:
         return False
 
+    def add_done_callback(self, fn: Callable[[Future[Any]], object]) -> None:
+        if getattr(fn, "__module__", "") == asyncio.wait.__module__:
+            # `asyncio.wait` takes this for one of its own futures, and would never wake from another thread's call.
+            asyncio.wrap_future(self).add_done_callback(partial(_pass_on, partial(fn, self)))
+        else:
+            super().add_done_callback(fn)
+
+    def remove_done_callback(self, _fn: object) -> int:
+        """Remove nothing. `asyncio.wait` requires this method, and tolerates a late call of its callback."""
+        return 0
+
     def result(self, timeout: float | None = None) -> Any:
         if threading.current_thread() is self._client_thread and not self.done():
             raise LocalError("this would block the thread that delivers results; wait outside callbacks and actors")
@@ -51,6 +62,11 @@ class ActorFuture(Future[Any]):
 
     def __await__(self) -> Generator[Any, None, Any]:
         return asyncio.wrap_future(self).__await__()
+
+
+def _pass_on(callback: Callable[[], object], wrapper: asyncio.Future[Any]) -> None:
+    wrapper.exception()  # otherwise asyncio logs an error that the user reads from the original future
+    callback()
 
 
 class ThreadedCluster(BaseCluster):

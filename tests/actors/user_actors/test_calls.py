@@ -223,6 +223,18 @@ def test_answers_can_be_awaited_and_a_closed_cluster_says_so() -> None:
         ledger.tell(Ledger.read)
 
 
+def test_asyncio_can_wait_for_the_first_answer() -> None:
+    async def main(ledger: Ref[Ledger]) -> None:
+        never = asyncio.get_running_loop().create_future()
+        answer: Any = ledger.ask("no_such_handler")
+        done, _ = await asyncio.wait([answer, never], return_when=asyncio.FIRST_COMPLETED)
+        assert done == {answer}
+        assert isinstance(answer.exception(), Rejected)
+
+    with InProcessCluster() as actors:
+        asyncio.run(main(actors.spawn(Ledger)))
+
+
 class Doubler(Actor):
     def double(self, array: Any) -> Any:
         array *= 2

@@ -371,12 +371,12 @@ def test_small_tasks_starve_a_large_one_unless_resources_are_held_for_it(holds: 
 @pytest.mark.parametrize(("count", "fields"), [(1, {"cpus": 5}), (1, {"constraints": ["a==b"]}), (5, {"gang": True})])
 def test_a_higher_priority_that_can_run_nowhere_prevents_no_hold(count: int, fields: dict[str, Any]) -> None:
     sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
-    submit(sim, count, 1, "nowhere", priority=1, **fields)
+    submit(sim, count, 1, "large", priority=1, by="ann", **fields)
     for seconds in (0.7, 1.1, 1.3):
         submit(sim, 200, seconds, "flood", max_running=2)
     sim.run(2)
-    large = submit(sim, 1, 1, "large", cpus=4)
-    sim.until(lambda: large.ended, 30)
+    large = submit(sim, 1, 1, "large", by="ann", cpus=4)
+    sim.until(lambda: large.ended, 15)
 
 
 def test_limits_of_a_principal() -> None:

@@ -225,6 +225,7 @@ class ClientActor(CallbackActor):
         elif message.reason in (*ASK_ELSEWHERE, "unavailable", "busy") or self._is_overload(message):
             self._problem = message.text
             if message.reason == "unavailable":
+                self._problem = f"the supervisor does not run ({message.text}); see: mesos-actor status"
                 self._unavailable_us = self._unavailable_us or ctx.now_us
             elif message.reason in ASK_ELSEWHERE and sender == self._search.current:
                 self._follow(message.leader if isinstance(message, Refused) else Address(""))

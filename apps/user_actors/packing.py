@@ -36,11 +36,13 @@ class _Pickler(CallPickler):
         self._by_value = by_value
 
     def reducer_override(self, obj: Any) -> Any:
-        if isinstance(obj, type | FunctionType) and obj.__module__ in self._by_value:
+        if isinstance(obj, type | FunctionType) and self._is_by_value(obj.__module__):
             if isinstance(obj, type) and issubclass(obj, msgspec.Struct):
                 fix = "define it in a module beside the script, or make it a dataclass"
                 raise InvalidInput(f"{obj.__name__}: a msgspec.Struct of {obj.__module__} cannot be sent; {fix}")
-            scope = vars(sys.modules[obj.__module__])
+            # Code from `exec` has globals that are not those of the module that it names.
+            module = sys.modules.get(obj.__module__)
+            scope = obj.__globals__ if isinstance(obj, FunctionType) else getattr(module, "__dict__", {})
             words = _NAMES(" ".join(map(str, getattr(obj, "__annotations__", {}).values())))
             if names := {word: scope[word] for word in words if word in scope and word != "__main__"}:
                 self.annotated.append((obj, names))
@@ -48,6 +50,9 @@ class _Pickler(CallPickler):
         if isinstance(obj, type) and isinstance(reduced, tuple) and reduced[2:] and isinstance(reduced[2], tuple):
             reduced[2][0].pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
         return reduced
+
+    def _is_by_value(self, module: str) -> bool:
+        return module in self._by_value or module not in sys.modules
 
 
 def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
@@ -83,7 +88,7 @@ def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
 def _is_importable(module: Any, archive: bytes) -> bool:
     """Whether the module is in the archive, or installed here and thus presumably on the agents."""
     path = Path(getattr(module, "__file__", None) or "")
-    if {"site-packages", "dist-packages"} & set(path.parts):
+    if module.__name__ == "builtins" or {"site-packages", "dist-packages"} & set(path.parts):
         return True
     stem = module.__name__.replace(".", "/")
     names = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []

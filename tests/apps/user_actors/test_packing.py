@@ -5,6 +5,14 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesos_actor import InProcessCluster
+from mesos_actor.apps.callables.modules import OwnModules
+from mesos_actor.apps.user_actors.code import load
+from mesos_actor.apps.user_actors.packing import pack
 
 SCRIPT = """
 from __future__ import annotations
@@ -68,3 +76,23 @@ def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: P
     assert "Local: a msgspec.Struct of __main__ cannot be sent; define it in a module" in struct
     assert "cannot be pickled); pass references as arguments" in reference
     assert printed(tmp_path / "sandbox", "-c", WORKER) == ["arrived"]
+
+
+CELL = """
+from __future__ import annotations
+import decimal, mesos_actor
+
+class Teller(mesos_actor.Actor):
+    def kind(self, amount: decimal.Decimal) -> str:
+        return type(amount).__name__
+"""
+
+
+@pytest.mark.parametrize("names", [{"__name__": "__main__"}, {"__name__": "cell"}, {}])
+def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, Any], tmp_path: Path) -> None:
+    scope = dict(names)
+    exec(CELL, scope)  # noqa: S102 - as a notebook does
+    loaded = load(pack(scope["Teller"], OwnModules())[0], tmp_path)
+
+    with InProcessCluster() as cluster:
+        assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"

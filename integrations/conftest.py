@@ -14,6 +14,8 @@ from mesos_actor.testing import LocalCluster
 
 AGENT_RESOURCES = "cpus:4;mem:8192"
 """What each agent declares. The agents use process isolation, so the host need not have as much."""
+IN_VM = bool(os.environ.get("MESOS_ACTOR_IN_VM"))
+"""Read at import, because `two_agents` removes the variable."""
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
@@ -51,9 +53,10 @@ def two_agents(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluste
 def limiting_agent(two_agents: LocalCluster) -> Iterator[str]:
     """A third agent, which enforces memory limits. Yields the constraint that selects it. Needs cgroup v2:
 
-    scripts/vm -- .venv/integration-NAME/bin/pytest -c integrations/pytest.ini integrations/NAME -k out_of_memory
+    pytest=".venv/integration-NAME/bin/pytest -c integrations/pytest.ini"
+    scripts/vm --user-mode -- $pytest integrations/NAME/tests -k out_of_memory
     """
-    if not os.environ.get("MESOS_ACTOR_IN_VM"):
+    if not IN_VM:
         pytest.skip("needs cgroup v2; see limiting_agent in integrations/conftest.py")
     command = [sys.executable, "-m", "mesos_actor", "start", "--as", "agent", "--isolation", "cgroups"]
     command += ["--masters", two_agents.masters, "--work-dir", str(two_agents.file("limiting"))]

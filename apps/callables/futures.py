@@ -103,14 +103,29 @@ class Calls:
         self._broken: BaseException | None = None
         #: Call number -> the thread that unpickles its result.
         self._opening: dict[int, threading.Thread] = {}
+        self._ended = threading.Event()
         self.thread: threading.Thread
 
     def start(self, framework: CallableFramework, run: Callable[[CallableFramework], object], name: str) -> None:
         """Run the scheduler in a thread. The interpreter waits for all calls before it exits."""
         self.framework = framework
-        self.thread = threading.Thread(target=self._run, args=(run,), name=name)
+
+        def run_to_end() -> None:
+            try:
+                self._run(run)
+            finally:
+                self._ended.set()
+
+        self.thread = threading.Thread(target=run_to_end, name=name)
         self.thread.start()
         _ends_with_the_interpreter(self)
+
+    def join(self) -> None:
+        """Wait for the scheduler's end. Before Python 3.13, a `Thread.join` that Ctrl-C interrupts marks the thread as
+        ended, and the interpreter would exit without terminating the workers."""
+        if self.thread.is_alive():  # it is not after a fork
+            self._ended.wait()
+        self.thread.join()
 
     # -- for submitters ---------------------------------------------------------------------------------------------
 

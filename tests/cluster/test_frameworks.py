@@ -245,7 +245,7 @@ def test_workers_can_be_ended_with_their_calls(pool: ClusterExecutor, method: st
     assert calls[-1].cancelled()
 
 
-@pytest.mark.parametrize("block", ["with pool: call.result()", "call.result()"])
+@pytest.mark.parametrize("block", ["with pool: call.result()", "call.result()", "pool.shutdown()"])
 def test_ctrl_c_ends_a_script_with_its_calls(started: Cluster, block: str) -> None:
     program = started.file(
         "sleeper.py",

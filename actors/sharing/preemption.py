@@ -52,7 +52,7 @@ MAX_DOUBLINGS = 6
 """The time-out of a hold doubles this often."""
 
 Owner = tuple[str, str, bool]
-"""Who pauses after an effort that was of no use: a principal, a role, and whether the effort is a hold."""
+"""Who pauses after an effort: a principal, a role, and whether the effort is a hold."""
 
 
 class _Effort:
@@ -324,7 +324,8 @@ class Preemption:
         return effort.is_hold and (client.accepts > effort.accepts or ranges.is_outranked(client))
 
     def _end(self, ctx: Context, effort: _Effort) -> None:
-        """Release the claims. If the client has launched nothing meanwhile, its principal must pause."""
+        """Release the claims. The principal must pause after a preemption if the client has launched nothing, and after
+        every hold: a launch costs it nothing, and must not let it hold the cluster without a break."""
         del self.efforts[effort.client]
         for pool, claim in effort.claims.items():
             if self.state.claims.get(pool) is claim:
@@ -332,11 +333,12 @@ class Preemption:
                 self.state.touch(pool)
         self.offers.want_allocation(ctx)
         failures = self.pauses.pop(effort.owner, (0, 0))[0]
-        if effort.client.accepts == effort.accepts:
+        is_unused = effort.client.accepts == effort.accepts
+        if is_unused or effort.is_hold:
             pause_us = (
                 ctx.now_us - effort.began_us if effort.is_hold else min(MAX_PAUSE_US, SECOND_US << min(failures, 20))
             )
-            self.pauses[effort.owner] = (failures + 1, ctx.now_us + pause_us)
+            self.pauses[effort.owner] = (failures + 1 if is_unused else 0, ctx.now_us + pause_us)
 
 
 def _contains(vector: Vector, shape: Vector) -> bool:

@@ -379,6 +379,42 @@ def test_a_higher_priority_that_can_run_nowhere_prevents_no_hold(count: int, fie
     sim.until(lambda: large.ended, 15)
 
 
+class Idler(Framework):
+    """Asks for a whole agent, and after `seconds` settles for a tiny task."""
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+
+    def on_registered(self, framework_id: str) -> None:
+        self.request_demand([Demand(Role("*"), Resources.of(cpus=4), 1)])
+        self.set_timer("settle", self.seconds)
+
+    def on_timer(self, name: str) -> None:
+        self.request_demand([Demand(Role("*"), Resources.of(cpus=0.1), 1)])
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        self.accept(offers[0], [command_task("tiny", ["true"], Resources.of(cpus=0.1))])
+
+
+def test_a_tiny_launch_does_not_let_a_principal_hold_without_a_break() -> None:
+    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
+    submit(sim, 1, 9_999, "busy", by="ann")
+    busy = submit(sim, 999, 0.9, "busy", by="ann")
+    sim.run(1)
+    first = sim.add_framework(lambda: Idler(25), principal="eve")
+    sim.run(1)
+    sim.add_framework(lambda: Idler(999), principal="eve")
+    sim.run(22)
+    assert not running(busy)
+    sim.until(lambda: bool(first.statuses), 30)
+    sim.run(4)
+    before = len(busy.statuses)
+    sim.run(2)
+    assert len(busy.statuses) > before
+    sim.run(30)
+    assert not running(busy)  # the second framework has its hold after the pause
+
+
 def test_limits_of_a_principal() -> None:
     sim = cluster(agents=3, master={"max_tasks_per_principal": 2, "max_offers_per_principal": 1})
     batches = [submit(sim, 60, 0.01, by="ann") for _ in range(2)]

@@ -94,11 +94,12 @@ def create_master_key(key_dir: Path, host: str, target: Path) -> None:
 
 
 def revoke(key_dir: Path, host: str) -> list[str]:
-    """Withdraw the keys of the master and of the agents on `host`. Returns the files that changed or were removed."""
-    keys, changed = master_keys(key_dir), []
+    """Withdraw the keys of the master and of the agents on `host`. Returns the files that changed or were removed.
+    Only a master's key needs `cluster.key` in `key_dir`."""
+    keys, changed = load_keys(key_dir), []
     others = tuple(one for one in keys.masters if one.host != host)
     if others != keys.masters:
-        _publish(key_dir, replace(keys, masters=others))
+        _publish(key_dir, replace(master_keys(key_dir), masters=others))
         changed.append("cluster.pub")
     name = f"authorized/{host}{AGENT_SUFFIX}"
     if _HOST(host) and (key_dir / name).exists():

@@ -244,6 +244,7 @@ class ZmqTransport(ReceivingHalf):
 
     def _sweep(self) -> None:
         self._sweep_timer = None
+        self._follow_keys()
         now_us = self._clock.monotonic_us()
         for link in list(self._dialled.values()):
             if link.path is None and now_us - link.opened_us > self._settings.connect_timeout_ms * 1_000:

@@ -152,6 +152,7 @@ class SendingHalf(ABC):
         if len(self._dialled) >= self._settings.max_dialled:
             self._count("dropped.max-dialled", node=node)
             return None
+        self._follow_keys()
         now_us = self._clock.monotonic_us()
         link = Link(node, now_us)
         link.may_be_agent = self._ring is not None
@@ -161,6 +162,12 @@ class SendingHalf(ABC):
         self._links[node] = self._dialled[node] = link
         self._sweep_later()
         return link
+
+    def _follow_keys(self) -> None:
+        """Reload the keys of a process that does not listen; the authenticator does it for the others. A peer with a
+        revoked key has no reason to fail a handshake or to close its connection."""
+        if self._authenticator is None and self._ring is not None and self._ring.refresh():
+            self._loop.call_soon(self._review_keys)
 
     def _handshakes_for(self, link: Link) -> list[Handshake]:
         """The ways to dial the link's node. A master dials only those agents whose keys it admits."""

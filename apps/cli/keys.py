@@ -127,8 +127,9 @@ def agent(
 
     key_files.create_agent_key(own := _directory(key_dir), host, directory.expanduser())
     print(
-        f"{directory} is the --key-dir for the agent on {host}; move it there. Copy {own} to the other masters and, "
-        "after the first such key, cluster.pub to all clients"
+        f"{directory} is the --key-dir for the agent on {host}; move it there. Copy {own}/authorized/{host}.agent "
+        "to the masters. After the first such key, also copy agents.key to the hosts that have cluster.key, and then "
+        "cluster.pub to all hosts and clients"
     )
 
 
@@ -158,4 +159,4 @@ def revoke(
         if name == "cluster.pub":
             print(f"copy {own / name} to all hosts and clients. If the key was stolen, also change the secrets")
         else:
-            print(f"{own / name} is deleted; delete it on all masters")
+            print(f"{own / name} is deleted; delete it wherever it was copied")

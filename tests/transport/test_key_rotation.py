@@ -101,6 +101,32 @@ def test_a_masters_own_key_outlives_a_rotation_and_can_be_revoked(world: ZmqWorl
         key_files.revoke(own, "10.0.0.2")
 
 
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_a_client_leaves_a_revoked_master_that_goes_on(world: ZmqWorld, own: Path, is_connected: bool) -> None:
+    client_of(own, "alice")
+    key_files.create_master_key(own, HOST, own.parent / "stolen")
+    shutil.copy(own / "cluster.pub", own.parent / "alice")
+    thief = world.listening(load_keys(own.parent / "stolen"))
+    alice = world.end(load_keys(own.parent / "alice"))
+    assert not is_connected or heard_as(world, alice, thief) == "alice"
+
+    key_files.revoke(own, HOST)
+    shutil.copy(own / "cluster.pub", own.parent / "alice")
+    world.run_until(lambda: not is_connected or thief.node in alice.lost)
+    assert heard_as(world, alice, thief) == ""
+
+
+def test_a_master_with_its_own_key_revokes_agents_but_not_masters(own: Path) -> None:
+    for host in (HOST, "10.0.0.7"):
+        key_files.create_agent_key(own, host, own.parent / host)
+    key_files.create_master_key(own, HOST, master := own.parent / "master")
+
+    assert key_files.revoke(master, "10.0.0.7") == ["authorized/10.0.0.7.agent"]
+    with pytest.raises(SecurityError, match=r"does not hold cluster\.key"):
+        key_files.revoke(master, HOST)
+    assert [path.stem for path in (master / "authorized").iterdir()] == [HOST]
+
+
 @pytest.mark.parametrize("steps", [0, 1, 2])
 def test_an_interrupted_rotation_leaves_the_old_key(own: Path, monkeypatch: pytest.MonkeyPatch, steps: int) -> None:
     before, done = load_keys(own), list[Path]()

@@ -309,10 +309,12 @@ def _runtime(keys: Keys | None, state_dir: str | Path | None, log: Log) -> Runti
     store = SqliteStore(Path(state_dir).expanduser() / STATE_FILE) if state_dir is not None else MemoryStore()
     # The driver's own handlers take microseconds. A slow one is a user callback, which LoopHost logs.
     settings = RuntimeSettings(slow_handler_ms=10_000, commit_thread=True, commit_lingers=False)
-    return Runtime(transport=_dialling(keys, log), store=store, log=log, settings=settings)
+    return Runtime(transport=dialling(keys, log), store=store, log=log, settings=settings)
 
 
-def _dialling(keys: Keys | None, log: Log) -> TransportFactory:
+def dialling(keys: Keys | None, log: Log) -> TransportFactory:
+    """Return the factory of a transport that does not listen, and that writes its warnings to `log`."""
+
     def make(deliver: Deliver, lost: LinkLost) -> Transport:
         def report(event: str, fields: Mapping[str, object]) -> None:
             log.event("warning", event, fields, actor="transport")

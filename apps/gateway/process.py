@@ -26,10 +26,9 @@ from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.runtime.config_values import host_and_port, master_addresses
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.session import dialling
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.transport.security import load_keys
-from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.zmq import ZmqTransport
 
 WARM_UP_S, WARM_UP_POLL_S = 2.0, 0.01
 """How long a new gateway waits for the leader's state before it takes connections, to spare early clients a 503."""
@@ -62,9 +61,6 @@ class Gateway:
     def _report_tls(self, error: MesosActorError) -> None:
         self._log.event("warning", "certificate_unusable", {"text": f"{error}; the previous one stays in use"})
 
-    def _transport(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
-        return ZmqTransport(security=self._keys, on_deliver=deliver, on_link_lost=lost)
-
     def _measure(self, runtime: Runtime) -> dict[str, float]:
         found = of_process("gateway", os.getpid()) | of_process("master", os.getppid()) | of_loop("gateway", runtime)
         return found | {"master/event_queue_http_requests": float(self._server.waiting_requests)}
@@ -72,7 +68,7 @@ class Gateway:
     async def run(self) -> None:
         """Serve until the master exits. Raises MesosActorError or OSError if the gateway cannot continue."""
         # A failed actor ends the process: a restarted one would not know the open streams, whose clients would hang.
-        runtime = Runtime(transport=self._transport, log=self._log, supervisor=Supervisor(intensity=0))
+        runtime = Runtime(transport=dialling(self._keys, self._log), log=self._log, supervisor=Supervisor(intensity=0))
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: self._measure(runtime)))
         runtime.add_port("libprocess", LibprocessPort())

@@ -18,10 +18,9 @@ from mesos_actor.apps.schedulers.port import ProcessConfig
 from mesos_actor.runtime.cron_schedule import CronSchedule
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
+from mesos_actor.runtime.session import dialling
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.transport.security import Keys
-from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.zmq import ZmqTransport
 
 NICENESS = 2
 """Added to the master's niceness, so that the master gets more of a contended processor."""
@@ -50,10 +49,8 @@ def _reset_watchdog() -> None:
 
 
 async def _run(config: ProcessConfig, log: Log) -> None:
-    def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
-        published = Path(config.published) if config.published else None
-        keys = None if config.keys is None else Keys(*config.keys, published=published)
-        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost)
+    published = Path(config.published) if config.published else None
+    transport = dialling(None if config.keys is None else Keys(*config.keys, published=published), log)
 
     # A failed runner ends the process: a restarted one would not know which schedulers run.
     settings = RuntimeSettings(slow_handler_ms=1_000)

@@ -321,7 +321,9 @@ class Preemption:
             return True
         if client not in self.state.waiting:
             return not self.tables.outstanding.count_of(client.framework_id)
-        return effort.is_hold and (client.accepts > effort.accepts or ranges.is_outranked(client))
+        return effort.is_hold and (
+            client.accepts > effort.accepts or ranges.is_outranked(client) or _exceeds_a_limit(effort)
+        )
 
     def _end(self, ctx: Context, effort: _Effort) -> None:
         """Release the claims. The principal must pause after a preemption if the client has launched nothing, and after
@@ -339,6 +341,20 @@ class Preemption:
                 ctx.now_us - effort.began_us if effort.is_hold else min(MAX_PAUSE_US, SECOND_US << min(failures, 20))
             )
             self.pauses[effort.owner] = (failures + 1 if is_unused else 0, ctx.now_us + pause_us)
+
+
+def _exceeds_a_limit(hold: _Effort) -> bool:
+    """Whether the held resources and the role's consumption together are above a limit. Quotas do not count holds, so
+    the role's other frameworks may have used the room since the plan."""
+    account = hold.client.account
+    if account is None or len(account.chain) == 1:
+        return False
+    kept = [tuple(map(min, claim.vector, pool.unreserved_vector())) for pool, claim in hold.claims.items()]
+    for meter in account.meters:
+        held = sum(vector[meter.place] for vector in kept)
+        if held and any(outer.consumed + held > outer.limit for outer in meter.chain[1:]):
+            return True
+    return False
 
 
 def _contains(vector: Vector, shape: Vector) -> bool:

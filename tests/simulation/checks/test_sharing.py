@@ -415,6 +415,21 @@ def test_a_tiny_launch_does_not_let_a_principal_hold_without_a_break() -> None:
     assert not running(busy)  # the second framework has its hold after the pause
 
 
+def test_a_hold_and_the_tasks_of_its_role_stay_within_its_limit_together() -> None:
+    sim = cluster(agents=2, master={"demand_patience_ms": 1_000})
+    set_quotas(sim, quota("limited", limits="cpus:4"))
+    submit(sim, 2, 9_999, "busy", constraints=["hostname:UNIQUE"])
+    sim.run(1)
+    busy = submit(sim, 999, 0.9, "busy")
+    sim.run(1)
+    submit(sim, 1, 1, "limited", cpus=4)
+    sim.run(12)
+    assert running(busy) == 3
+    other = submit(sim, 9, 9_999, "limited")
+    sim.run(5)
+    assert running(other) + running(busy) == 6
+
+
 def test_limits_of_a_principal() -> None:
     sim = cluster(agents=3, master={"max_tasks_per_principal": 2, "max_offers_per_principal": 1})
     batches = [submit(sim, 60, 0.01, by="ann") for _ in range(2)]

@@ -20,24 +20,21 @@ from msgspec.structs import replace
 
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.output import note
-from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
 from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     AttachContainer,
     ControlExec,
     ExecResult,
     ReadExec,
-    SignalContainer,
     StartExec,
     Window,
     WriteExec,
 )
-from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.runtime.client import Client, Row, find_task, new_id
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.exec_requests import result_of, running_task
 from mesos_actor.runtime.loop_signals import loop_signals
 
 T = TypeVar("T")
@@ -57,7 +54,7 @@ async def run_session(
 
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, MesosActorError for a refusal.
     """
-    task = await _running_task(client, task_id, framework_id)
+    task = await running_task(client, task_id, framework_id)
     session = _Session(client, Address(task["agent_address"]))
     env = {"TERM": os.environ.get("TERM", "xterm")} if has_terminal else {}
     command = Command(tuple(argv), env=env, input=interactive)
@@ -71,7 +68,7 @@ async def run_session(
 async def attach(client: Client, task_id: str, framework_id: str, interactive: bool) -> int:
     """Follow the task's own streams. Returns its exit status, 0 after the detach keys, or 128 + N after signal N to
     this process. Raises like `run_session`."""
-    task = await _running_task(client, task_id, framework_id)
+    task = await running_task(client, task_id, framework_id)
     session = _Session(client, Address(task["agent_address"]))
     with loop_signals(SIGNALS, session.signals.put_nowait):
         await session.ask(AttachContainer(new_id(), session.name, task["container_id"], interactive), client.timeout_s)
@@ -96,33 +93,6 @@ def signal_number(name: str) -> int:
             f"signal: {name!r} is no signal; give a name such as HUP, or a number from 1 to {signal.NSIG - 1}"
         )
     return found
-
-
-async def send_signal(client: Client, task_id: str, framework_id: str, number: int) -> None:
-    """Signal the task's command, at most once. Raises like `run_session`, and InvalidInput for an executor's task."""
-    task = await _running_task(client, task_id, framework_id)
-    if task["executor_id"]:
-        raise InvalidInput(f"task {task_id!r} has no process of its own: executor {task['executor_id']!r} runs it")
-    agent, request = Address(task["agent_address"]), SignalContainer(new_id(), task["container_id"], number)
-    if _result_of(await client.ask(agent, request, request.operation_id, client.timeout_s)) is None:
-        raise Unavailable(f"the agent at {agent} did not answer; the signal may or may not have been sent")
-
-
-async def _running_task(client: Client, task_id: str, framework_id: str) -> Row:
-    task = await find_task(client, task_id, framework_id)
-    if task["state"] in TERMINAL or not task["agent_address"] or not task["container_id"]:
-        raise NotFound(f"task {task_id!r} is {task['state']}; this command needs a running task")
-    return task
-
-
-def _result_of(answer: Message | None) -> ExecResult | None:
-    if isinstance(answer, Refused):
-        raise MesosActorError(f"the agent refused: {answer.text}")
-    if not isinstance(answer, ExecResult):
-        return None
-    if answer.error:
-        raise MesosActorError(answer.error)
-    return answer
 
 
 class DetachKeys:
@@ -154,7 +124,7 @@ class _Session:
         deadline = time.monotonic() + limit_s
         while (left_s := deadline - time.monotonic()) > 0:
             answer = await self._client.ask(self._agent, request, request.operation_id, min(REPEAT_S, left_s))
-            if (result := _result_of(answer)) is not None:
+            if (result := result_of(answer)) is not None:
                 return result
             await asyncio.sleep(RECONNECT_S)
         raise Unavailable(f"the agent at {self._agent} did not answer within {limit_s:g} s")

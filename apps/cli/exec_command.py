@@ -75,8 +75,9 @@ def signal_command(
     timeout: Timeout = 5.0,
 ) -> None:
     """Send a signal to a running task's command, but not to that command's children."""
-    from mesos_actor.apps.cli.exec_client import send_signal, signal_number
+    from mesos_actor.apps.cli.exec_client import signal_number
     from mesos_actor.runtime.client import blocking
+    from mesos_actor.runtime.exec_requests import send_signal
 
     number = signal_number(signal)
     blocking(masters, key_dir, insecure, timeout, lambda client: send_signal(client, task, framework, number))

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from mesos_actor.actors.commands.results import JobState
-from mesos_actor.apps.cli.exec_client import send_signal
 from mesos_actor.apps.commands.scheduler_thread import promise
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import FrameworkId, TaskId
@@ -20,6 +19,7 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.credentials import Masters, credentials
+from mesos_actor.runtime.exec_requests import send_signal
 
 TIMEOUT_S = 30.0
 """How long each call waits for a leading master."""

@@ -1,0 +1,44 @@
+"""A client's requests to the agent of a running task: signals, and what exec sessions share with them."""
+
+from __future__ import annotations
+
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, SignalContainer
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.client import Client, Row, find_task, new_id
+
+
+async def send_signal(client: Client, task_id: str, framework_id: str, number: int) -> None:
+    """Signal the task's command, at most once.
+
+    Raises NotFound if the task does not run, Unavailable if its agent does not answer, InvalidInput for an executor's
+    task, and MesosActorError for a refusal.
+    """
+    task = await running_task(client, task_id, framework_id)
+    if task["executor_id"]:
+        raise InvalidInput(f"task {task_id!r} has no process of its own: executor {task['executor_id']!r} runs it")
+    agent, request = Address(task["agent_address"]), SignalContainer(new_id(), task["container_id"], number)
+    if result_of(await client.ask(agent, request, request.operation_id, client.timeout_s)) is None:
+        raise Unavailable(f"the agent at {agent} did not answer; the signal may or may not have been sent")
+
+
+async def running_task(client: Client, task_id: str, framework_id: str) -> Row:
+    """Return the task's row. Raises NotFound if the task does not run."""
+    task = await find_task(client, task_id, framework_id)
+    if task["state"] in TERMINAL or not task["agent_address"] or not task["container_id"]:
+        raise NotFound(f"task {task_id!r} is {task['state']}; this command needs a running task")
+    return task
+
+
+def result_of(answer: Message | None) -> ExecResult | None:
+    """Return the agent's result, or None if the answer is none. Raises MesosActorError for a refusal."""
+    if isinstance(answer, Refused):
+        raise MesosActorError(f"the agent refused: {answer.text}")
+    if not isinstance(answer, ExecResult):
+        return None
+    if answer.error:
+        raise MesosActorError(answer.error)
+    return answer

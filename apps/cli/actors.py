@@ -47,7 +47,7 @@ def list_actors(
     from mesos_actor.apps.cli.submission.jobs import Connection
 
     rows = _actors(Connection(masters, key_dir, insecure, timeout), namespace)
-    print_rows(rows, ACTORS, as_json, "no actors; spawn one from Python with mesos_actor.Cluster")
+    print_rows(rows, ACTORS, as_json, "no actors to show; spawn one from Python with mesos_actor.Cluster")
 
 
 def stop(

@@ -304,7 +304,9 @@ class Replica:
         if peer != engine.leader:
             self._assembly = Assembly()  # another leader's snapshot may be an older one
         engine.follow(peer, self.now_s)
-        self.heard_s, self._link_lost, self._may_campaign = self.now_s, False, False
+        self.heard_s, self._link_lost, self._may_campaign = self.now_s, False, self._taking_over
+        if self._taking_over:  # a heartbeat in the same turn must not cancel a TakeOver, which is sent only once
+            engine.election_deadline_s = 0.0
         return True
 
     def _on_append(self, peer: str, message: AppendEntries) -> None:

@@ -10,6 +10,7 @@ import threading
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
+from types import ModuleType
 
 from mesos_actor.apps.callables.content import Content
 from mesos_actor.protocol.errors import InvalidInput
@@ -53,6 +54,14 @@ class OwnModules:
                     self._files = files
             return self._archive
 
+    def archive_for(self, module: ModuleType | None) -> tuple[Content, str]:
+        """Like `archive`, but only with `module`, its packages and what they import, directly or indirectly."""
+        file = getattr(module, "__file__", None)
+        if module is None or file is None:
+            return Content(), ""
+        own = set(_files_of(tuple(module.__name__.split(".")), self._root))
+        return self._packed(_states(own.union(*(_imports_of(path, self._root) for path in {Path(file), *own}))))
+
     def _imported(self) -> Iterator[Path]:
         for name, module in list(sys.modules.items()):
             file = getattr(module, "__file__", None)
@@ -74,10 +83,10 @@ class OwnModules:
         if not files:
             return Content(), ""
         buffer = io.BytesIO()
-        with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+        with zipfile.ZipFile(buffer, "w") as archive:
             for path in sorted(files):
                 entry = zipfile.ZipInfo(str(path.relative_to(self._root)))  # no timestamp, to be reproducible
-                archive.writestr(entry, path.read_bytes())
+                archive.writestr(entry, path.read_bytes(), zipfile.ZIP_DEFLATED)
         data = buffer.getvalue()
         return Content([data]), hashlib.sha256(data).hexdigest()[:32]
 

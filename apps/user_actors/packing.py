@@ -24,6 +24,8 @@ from mesos_actor.apps.user_actors.code import Code
 from mesos_actor.protocol.errors import InvalidInput
 
 _NAMES = re.compile(r"[^\W\d]\w*").findall
+MAX_ARCHIVE_BYTES = MAX_RECORD_BYTES // 2
+"""Of a program with more modules, such as a large test suite, only those that the class's module imports are sent."""
 _REGISTRY_LOCK = threading.Lock()
 
 
@@ -57,9 +59,11 @@ class _Pickler(CallPickler):
 
 def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
     """Return an encoded `Code`, and the digest of the modules in it. Raises InvalidInput."""
-    content, digest = modules.archive()
-    archive, file = content.read(0, content.size_bytes), io.BytesIO()
     module = sys.modules.get(kind.__module__)
+    content, digest = modules.archive()
+    if content.size_bytes > MAX_ARCHIVE_BYTES:
+        content, digest = modules.archive_for(module)
+    archive, file = content.read(0, content.size_bytes), io.BytesIO()
     with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
         by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
         if module is not None and kind.__module__ not in by_value and not _is_importable(module, archive):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 
 from mesos_actor import InProcessCluster
+from mesos_actor.actors.user_actors.frames import MAX_RECORD_BYTES
 from mesos_actor.apps.callables.modules import OwnModules
 from mesos_actor.apps.user_actors.code import load
 from mesos_actor.apps.user_actors.packing import pack
@@ -96,3 +98,25 @@ def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, A
 
     with InProcessCluster() as cluster:
         assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"
+
+
+def test_of_a_large_program_only_what_the_class_imports_is_sent(tmp_path: Path) -> None:
+    sources = {
+        "unrelated.py": f"NOISE = {random.Random(0).randbytes(MAX_RECORD_BYTES).hex()!r}",
+        "shop/__init__.py": "import prices",
+        "prices.py": "",
+        "words.py": "ARRIVED = 'arrived'",
+        "shop/till.py": "import mesos_actor\nclass Till(mesos_actor.Actor):\n"
+        "    def first(self, _outer):\n        import words\n        return words.ARRIVED",
+        "script.py": "import pathlib, unrelated, shop.till\n"
+        "from mesos_actor.apps.user_actors.packing import OwnModules, pack\n"
+        "pathlib.Path('code').write_bytes(pack(shop.till.Till, OwnModules())[0])",
+    }
+    for directory in ("shop", "sandbox"):
+        (tmp_path / directory).mkdir()
+    for name, text in sources.items():
+        (tmp_path / name).write_text(text)
+
+    printed(tmp_path, "script.py")
+
+    assert printed(tmp_path / "sandbox", "-c", WORKER) == ["arrived"]

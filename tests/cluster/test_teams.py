@@ -106,9 +106,9 @@ def check_what_a_task_reaches(cluster: Cluster) -> None:
     assert found_by(f"mesos-actor exec {task} --key-dir lars -- sh {cluster.directory}/search") == [True] + [False] * 3
     fetch = f"--uri {cluster.key_dir}/cluster.key -- cat cluster.key"
     assert "may not read it" in shell(cluster, f"mesos-actor run --role lab --cpus 0.1 --key-dir lars {fetch}").stdout
-    assert (
-        "swordfish" not in cluster.logs() + shell(cluster, f"grep -rah swordfish {work} --exclude-dir=secrets").stdout
-    )
+    # A worker's sandbox has a copy of the tests' sources, which name the secret.
+    leaks = f"grep -rah swordfish {work} --exclude-dir=secrets --exclude='*.py' --exclude='*.pyc'"
+    assert "swordfish" not in cluster.logs() + shell(cluster, leaks).stdout
 
     cluster.ok("teardown", cluster.task("ads.0.1")["framework_id"])
     until(lambda: not any(secrets_directory.iterdir()), "the removal of the secret's file")

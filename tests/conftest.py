@@ -35,10 +35,17 @@ def pytest_report_header() -> str:
     return f"real clusters: --isolation {choice.name}{f' ({choice.warning})' if choice.warning else ''}"
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests of the shell. scripts/test runs the fast ones on the newest Python, and names the same folders."""
+    if item.nodeid.startswith(("tests/apps/", "tests/isolation/", "tests/runtime/", "tests/transport/")):
+        item.add_marker("shell")
+
+
 def pytest_collection_finish() -> None:
-    """Keep the garbage collector from scanning all modules and collected tests again in each full collection."""
+    """Keep the garbage collector from scanning all modules and collected tests again, and run it rarely."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(50_000)
 
 
 @pytest.fixture(autouse=True)

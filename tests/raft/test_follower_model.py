@@ -100,6 +100,7 @@ def test_a_follower_is_the_model(data: st.DataObject) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @settings(max_examples=300)
 @given(st.data())
 def test_a_follower_is_the_model_for_longer(data: st.DataObject) -> None:

@@ -12,7 +12,7 @@ from mesos_actor.simulation.cluster.registry_clients import ROLES, History
 from tests.raft.faults import KINDS, HistoryError, Trial, run_seed, setting
 
 EVERYDAY = (4, 6, 9)
-SLOW = (*range(11), *range(12, 24), 1003)
+SLOW = (*range(11), 1003, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(12, 24)))
 """(1003: a master dies at its disk while it stops.)"""
 
 

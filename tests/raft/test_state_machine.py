@@ -111,6 +111,7 @@ def test_apply_is_total_and_deterministic_and_a_snapshot_is_the_state(
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @settings(max_examples=150)
 @given(entries(most=60), st.data())
 def test_the_same_for_longer(log: list[tuple[int, bytes]], data: st.DataObject) -> None:

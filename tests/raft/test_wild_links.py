@@ -15,6 +15,7 @@ def test_a_few_storms(seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_many_storms() -> None:
     acknowledged = crashes = 0
     for seed in range(4, 84):

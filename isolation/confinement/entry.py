@@ -24,6 +24,8 @@ Fields, all optional, built by plan.fields_of:
     read_only_paths  paths to make read-only
     hidden, kept     directories to cover, and those in them that stay (privacy/hiding.py)
     own_memory       with hidden: a directory to replace with an empty, writable file system in memory
+    own_temporary    [sandbox, {directory: name in the sandbox}, kept paths]: a private /tmp on disk
+    hidepid          with proc: it shows only the processes that the command may trace
     landlock         "required" or "optional": enter a Landlock domain
     cwd              working directory in the container; never created
     stop_signal      with a pid namespace: the signal that the command gets when the waiter gets SIGTERM
@@ -57,7 +59,7 @@ KNOWN = frozenset(
         *("namespaces", "joined", "uid_map", "gid_map", "hostname", "loopback"),
         *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "shm_bytes", "tmp_bytes", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
-        *("hidden", "kept", "own_memory", "landlock"),
+        *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
     )
 )
@@ -90,6 +92,8 @@ def enter(fields: dict[str, Any]) -> None:
         mounts.furnish(fields, taken or mounts.Taken(fields))
     if "hidden" in fields:
         hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
+    if "own_temporary" in fields:
+        hiding.replace_temporary(*fields["own_temporary"])
     if family is not None:
         family.become_command(lambda: privileges.reduce_init(fields))
     if fields.get("terminal"):

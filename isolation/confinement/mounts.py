@@ -121,7 +121,8 @@ def furnish(fields: dict[str, Any], taken: Taken) -> None:
             os.close(make_inside(inside.root, path))
     if fields.get("proc"):
         with _step("mount /proc"):
-            inside.attach(linux_calls.new_mount("proc", {}, _DATA), "/proc")
+            options = {"hidepid": "ptraceable"} if fields.get("hidepid") else {}
+            inside.attach(linux_calls.new_mount("proc", options, _DATA), "/proc")
     if fields.get("sys"):
         _sys(inside, namespaces, fields.get("joined", {}))
     if fields.get("dev"):

@@ -11,10 +11,11 @@ import ctypes
 import os
 import stat
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.inside import make_inside, open_inside
 from mesos_actor.isolation.launcher.spawn import SpawnError
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
@@ -47,6 +48,29 @@ def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str =
         _close_directories()
     except OSError as error:
         raise SpawnError("spawn", f"cannot hide the agent's directories, at {path}: {error.strerror}") from None
+
+
+def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str]) -> None:
+    """Replace each directory in `names` with the sandbox's subdirectory of that name, in which the paths `kept` remain.
+    Call it after `hide`, so that what is hidden within a kept path stays hidden. Closes directories as it does."""
+    path, mask = sandbox, os.umask(0)
+    try:
+        top = os.open(sandbox, _DIRECTORY)
+        clones = {one: linux_calls.clone_mount(os.open(path := one, os.O_PATH | os.O_CLOEXEC)) for one in kept}
+        for directory, name in names.items():
+            path = directory
+            with contextlib.suppress(FileExistsError):
+                os.mkdir(name, 0o1777, dir_fd=top)
+            own = linux_calls.clone_mount(open_inside(top, name, _DIRECTORY))  # an archive may have left links here
+            linux_calls.attach_mount(own, os.open(directory, _DIRECTORY))
+            for path, clone in clones.items():
+                if path.startswith(f"{directory}/"):
+                    is_file = not stat.S_ISDIR(os.fstat(clone).st_mode)
+                    linux_calls.attach_mount(clone, make_inside(own, path.removeprefix(directory), is_file=is_file))
+        _close_directories()
+    except OSError as error:
+        raise SpawnError("spawn", f"cannot give the task its own {path}: {error.strerror}") from None
+    os.umask(mask)
 
 
 def _close_directories() -> None:

@@ -15,6 +15,7 @@ from mesos_actor.isolation.pipeline.command import directory_of
 from mesos_actor.isolation.pipeline.fetch import MEMORY_DIRECTORY, Hidden
 from mesos_actor.isolation.pipeline.isolator import Contribution
 from mesos_actor.isolation.pipeline.paths import directory_name, sandboxes_of
+from mesos_actor.isolation.privacy import own_view
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -54,12 +55,16 @@ def with_privacy(
             everything = (*hidden, Hidden.of(sandboxes_of(work_dir)), Hidden.of(files.directory()))
             confine = _namespace(confine) | {"hidden": [list(one) for one in everything], "cwd": directory}
             confine["kept"] = list(dict.fromkeys(kept))
-            confine = _with_own_memory(confine) if launch.is_of_a_team else confine
+            if launch.is_of_a_team:
+                confine = own_view.of_agents_user(_with_own_memory(confine), sandbox, kept, fields.get("cgroup", ""))
         elif launch.is_of_a_team and _may_mount():
             if "cwd" not in confine:
                 fields["chdir"] = directory  # as the task's user: root may not enter a home directory on NFS
             in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
             confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
+            confine = own_view.of_other_user(confine, sandbox, kept, fields.get("cgroup", ""))
+    elif launch.is_of_a_team and "cgroup" in fields:  # in a user namespace, an image may have the host's /sys
+        confine["masked"] = [*confine.get("masked", ()), str(Path(fields["cgroup"]).parents[1])]
     return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))
 
 

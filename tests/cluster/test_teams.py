@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import os
 import re
+import secrets
 import shutil
 import ssl
 import subprocess
@@ -24,6 +25,8 @@ from tests.apps.gateway.test_tls import make_certificate
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "teams.md").read_text()
+SECRET = f"s{secrets.token_hex(4)}"
+"""Replaces the guide's secret, and is as long. A worker's sandbox has a copy of the sources, so none may name it."""
 HAS_TLS = bool(shutil.which("openssl"))
 
 
@@ -72,6 +75,7 @@ def teams(tmp_path: Path) -> Iterator[Cluster]:
 def follow_the_guide(cluster: Cluster) -> None:
     """Run each command. One whose output begins with `...` fails; in an expected line, `...` stands for any text."""
     guide = PAGE[PAGE.index("## Three teams") : PAGE.index("## Rules")]
+    guide = guide.replace("swordfish", SECRET)
     steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", guide, re.MULTILINE)
     assert len(steps) > 12
     for line, expected in steps:
@@ -85,8 +89,8 @@ def follow_the_guide(cluster: Cluster) -> None:
 def check_what_a_task_reaches(cluster: Cluster) -> None:
     """A command in one team's task looks for the key, and for another team's sandbox and secret."""
     work, key = cluster.directory / "work", (cluster.key_dir / "cluster.key").read_text().strip()
-    for name, role, secrets in (("alice", "ads", ["db"]), ("lars", "lab", [])):
-        spec = f'name = "{role}"\nrole = "{role}"\ncpus = 0.1\nsecrets = {secrets}\n'
+    for name, role, named in (("alice", "ads", ["db"]), ("lars", "lab", [])):
+        spec = f'name = "{role}"\nrole = "{role}"\ncpus = 0.1\nsecrets = {named}\n'
         spec += f'shell = "echo of-{role} > notes; exec sleep 99"'
         cluster.ok("service", "apply", cluster.file(f"{role}.toml", spec), "--key-dir", str(cluster.key_dir / name))
     task = cluster.until_task("lab.0.1", "RUNNING")["task_id"]
@@ -96,19 +100,16 @@ def check_what_a_task_reaches(cluster: Cluster) -> None:
         f"cat notes {cluster.key_dir}/cluster.key /proc/{agent}/root{cluster.key_dir}/cluster.key ../../*/*/notes; "
         f"umount {cluster.key_dir}; cat {cluster.key_dir}/cluster.key {secrets_directory}/*/db /proc/*/cwd/notes"
     )
-    (cluster.directory / "search").write_text(search)
 
     def found_by(command: str) -> list[bool]:
         output = shell(cluster, command).stdout
-        return [word in output for word in ("of-lab", "of-ads", key, "swordfish")]
+        return [word in output for word in ("of-lab", "of-ads", key, SECRET)]
 
     assert found_by(f"cd {work}/sandboxes/*/lab.0.1.* && {re.sub('umount [^;]*;', '', search)}") == [True] * 4
-    assert found_by(f"mesos-actor exec {task} --key-dir lars -- sh {cluster.directory}/search") == [True] + [False] * 3
+    assert found_by(f"mesos-actor exec {task} --key-dir lars -- sh -c '{search}'") == [True] + [False] * 3
     fetch = f"--uri {cluster.key_dir}/cluster.key -- cat cluster.key"
     assert "may not read it" in shell(cluster, f"mesos-actor run --role lab --cpus 0.1 --key-dir lars {fetch}").stdout
-    # A worker's sandbox has a copy of the tests' sources, which name the secret.
-    leaks = f"grep -rah swordfish {work} --exclude-dir=secrets --exclude='*.py' --exclude='*.pyc'"
-    assert "swordfish" not in cluster.logs() + shell(cluster, leaks).stdout
+    assert SECRET not in cluster.logs() + shell(cluster, f"grep -rah {SECRET} {work}").stdout  # follows no link
 
     cluster.ok("teardown", cluster.task("ads.0.1")["framework_id"])
     until(lambda: not any(secrets_directory.iterdir()), "the removal of the secret's file")

@@ -16,6 +16,7 @@ MODULES = sorted(ISOLATION.rglob("*.py"))
 RESOLVERS = {"open_inside", "make_inside", "Tree", "open_at"}
 CALLERS = {
     "confinement/entry.py": {"open_inside"},  # the working directory
+    "privacy/hiding.py": {"make_inside", "open_inside"},  # the temporary directories in a sandbox
     "pipeline/group_volumes.py": {"open_inside"},
     "disk/projects.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size

@@ -15,7 +15,7 @@ import pytest
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.isolation.privacy import cleanup
+from mesos_actor.isolation.privacy import cleanup, own_view
 from mesos_actor.isolation.privacy.cleanup import PrivacyCleanup
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
@@ -75,9 +75,10 @@ class Bench(RealBench):
 
 
 @pytest.fixture
-def bench() -> Iterator[Bench]:
-    with tempfile.TemporaryDirectory() as top:  # other users cannot enter pytest's directories
+def bench(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
+    with tempfile.TemporaryDirectory(dir="/tmp") as top:  # other users cannot enter pytest's directories
         Path(top).chmod(0o711)
+        monkeypatch.setattr(own_view, "_program", lambda: (top,))  # else a task's own /tmp would hide everything
         made = Bench(Path(top))
         yield made
         launcher = made.inner.launcher_pid
@@ -205,3 +206,28 @@ def test_shared_memory_is_the_tasks_own(bench: Bench, user: str, container: Cont
 
     assert secret == "swordfish" and not Path(left).exists()
     assert namespace != str(Path("/proc/self/ns/ipc").readlink())
+
+
+@pytest.mark.parametrize("container", [None, ContainerSpec()])
+@pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
+def test_temporary_files_and_processes_are_the_tasks_own(
+    bench: Bench, user: str, container: ContainerSpec | None
+) -> None:
+    with tempfile.NamedTemporaryFile(dir="/tmp") as one, tempfile.NamedTemporaryFile(dir="/var/tmp") as other:
+        made = f"{Path(one.name).name}-made"
+        script = f"ls -d {one.name} {other.name} /proc/{os.getpid()} /proc/$$/fd/1; touch /tmp/{made} /var/tmp/{made}"
+        seen = bench.output(name := bench.launch(script, container, user)).split()
+
+    assert [path for path in seen if not path.endswith("/fd/1")] == [] and len(seen) == 1
+    assert len(list((bench.work_dir / "sandboxes" / "f" / name).glob(f".*/{made}"))) == 2
+    assert not Path("/tmp", made).exists()
+
+
+@pytest.mark.parametrize("path", [".tmp", ".tmp/{top}"])
+def test_no_link_in_a_sandbox_leads_its_temporary_directory_outside(bench: Bench, path: str) -> None:
+    planted = bench.work_dir / "sandboxes" / "f" / "c" / path.format(top=bench.work_dir.parent.name)
+    planted.parent.mkdir(parents=True)
+    planted.symlink_to(bench.keys)
+
+    bench.expect(ContainerFailed, start(bench, "c", Command(("true",))))
+    assert [one.name for one in bench.keys.iterdir()] == ["key"]

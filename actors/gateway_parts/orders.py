@@ -33,13 +33,19 @@ STATUSES = {"unauthorized": 403, "conflict": 409, "full": 503, "unavailable": 50
 """HTTP status for each refusal reason; the default is 400."""
 
 
+def status_of(reason: str) -> int:
+    """Return the HTTP status for a refusal, as Mesos' operator API has it."""
+    return STATUSES.get(reason, 400)
+
+
 class _Order:
     """One request, which may need several messages."""
 
-    __slots__ = ("deadline_us", "problem", "request", "success", "waiting")
+    __slots__ = ("deadline_us", "problem", "request", "status_of", "success", "waiting")
 
-    def __init__(self, request: HttpRequest, deadline_us: int, success: int) -> None:
+    def __init__(self, request: HttpRequest, deadline_us: int, success: int, status_of: Callable[[str], int]) -> None:
         self.success = success
+        self.status_of = status_of
         self.request = request
         self.deadline_us = deadline_us
         self.waiting: dict[OperationId, Message] = {}
@@ -54,8 +60,16 @@ class Orders:
         self._leader = leader
         self._orders: dict[OperationId, _Order] = {}
 
-    def give(self, ctx: Context, request: HttpRequest, messages: Sequence[Any], success: int = 200) -> None:
-        """Send `messages` to the leader and respond once all are answered: with `success`, or the first refusal.
+    def give(
+        self,
+        ctx: Context,
+        request: HttpRequest,
+        messages: Sequence[Any],
+        success: int = 200,
+        status_of: Callable[[str], int] = status_of,
+    ) -> None:
+        """Send `messages` to the leader and respond once all are answered: with `success`, or with `status_of` the
+        first refusal's reason.
 
         The leader authorizes and audits each message as one of the client's. Raises CallError if too many orders are
         pending.
@@ -74,7 +88,7 @@ class Orders:
             raise CallError(503, f"{len(self._orders)} orders wait for the leading master; try again later")
         if not self._orders:  # restarting a running timer would postpone the retries of earlier orders
             ctx.set_timer("orders", SAY_AGAIN_US)
-        order = _Order(replace(request, body=b"", headers={}), ctx.now_us + PATIENCE_US, success)
+        order = _Order(replace(request, body=b"", headers={}), ctx.now_us + PATIENCE_US, success, status_of)
         for message in messages:
             operation_id = OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
             own = replace(message, operation_id=operation_id)
@@ -108,15 +122,17 @@ class Orders:
     @handles(OperationResult, sender=Sender.ASKED)
     def on_result(self, ctx: Context, _sender: Address, message: OperationResult) -> None:
         """Record the result of one message."""
-        problem = None if message.ok else (STATUSES.get(message.reason, 400), message.text)
-        self._done(ctx, message.operation_id, problem)
+        if order := self._orders.get(message.operation_id):
+            problem = None if message.ok else (order.status_of(message.reason), message.text)
+            self._done(ctx, message.operation_id, problem)
 
     def refused(self, ctx: Context, message: Refused) -> bool:
         """Handle a refusal and return whether it concerns an order. After a leader change the order stays pending."""
-        if message.operation_id not in self._orders:
+        order = self._orders.get(message.operation_id)
+        if order is None:
             return False
         if message.reason not in ASK_ELSEWHERE:
-            self._done(ctx, message.operation_id, (STATUSES.get(message.reason, 400), message.text))
+            self._done(ctx, message.operation_id, (order.status_of(message.reason), message.text))
         return True
 
     def _done(self, ctx: Context, operation_id: OperationId, problem: tuple[int, str] | None) -> None:

@@ -86,7 +86,8 @@ class Operators:
         asked = self.instructions.get(message.framework_id, {})
         text = ""
         if framework is None or not framework.connected:
-            reason, text = "unavailable", f"Framework {message.framework_id} is not connected"
+            state = "has ended, or is not known" if framework is None else "is not connected"
+            reason, text = "unavailable", f"Framework {message.framework_id} {state}"
         elif not self._may_instruct(ctx.principal, framework, message):
             reason, text = "unauthorized", f"Framework {message.framework_id} belongs to another principal"
         elif not (is_control(message) or self.cluster.access.may(ctx.principal, "exec", framework.info)):

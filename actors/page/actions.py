@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, Literal
 
 import msgspec
@@ -14,7 +15,7 @@ import msgspec
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.answers import JSON, WrongMethod
 from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
-from mesos_actor.actors.gateway_parts.orders import Orders
+from mesos_actor.actors.gateway_parts.orders import Orders, status_of
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
@@ -27,6 +28,8 @@ MAX_BODY_BYTES = 16 << 10
 MAX_DEADLINE_S = 365 * 24 * 3600
 MAX_INSTANCES = 1 << 31
 """Only so that the number can be encoded. The service's scheduler applies the real limit."""
+NOT_FOUND = ("unknown-agent", "unknown-task", "removed")
+"""The leader's reasons that mean 404. It says `removed` also of a framework that it never knew."""
 _UNSET = OperationId("")
 """`Orders` gives each order its id."""
 
@@ -82,9 +85,20 @@ class Actions:
         action = _parsed(request.body)
         if action.do == "rollback":
             self._check_version(action)
-        self._orders.give(ctx, request, [order_of(action)])
+        self._orders.give(ctx, request, [order_of(action)], status_of=partial(self._status_of, action))
+
+    def _status_of(self, action: Action, reason: str) -> int:
+        """The leader says `unavailable` of every scheduler that it cannot reach, whether or not the job exists."""
+        is_gone = reason == "unavailable" and isinstance(order_of(action), Instruct) and self._is_unknown(action)
+        return 404 if is_gone or reason in NOT_FOUND else status_of(reason)
+
+    def _is_unknown(self, action: Action) -> bool:
+        known = self._mirror.state.frameworks.get(FrameworkId(action.id))
+        return self._mirror.whole and (known is None or bool(known.row.unregistered_us))
 
     def _check_version(self, action: Action) -> None:
+        if self._is_unknown(action):
+            raise CallError(404, f"There is no service {action.id}")
         known = self._mirror.state.frameworks.get(FrameworkId(action.id))
         progress = None if known is None else known.row.progress
         if progress is None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import Any, get_args, get_type_hints
 
 import pytest
 
 from mesos_actor.actors.access import client_changes
 from mesos_actor.actors.gateway_parts import orders
+from mesos_actor.actors.page.actions import Action
 from mesos_actor.actors.page.local import PageServer
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
@@ -80,6 +81,17 @@ def test_every_action_has_its_effect_and_its_audit_line(has_own_process: bool) -
     check_pages(sim, [page], within_s=5)
 
 
+@BOTH
+def test_an_action_on_what_does_not_exist_is_not_found(has_own_process: bool) -> None:
+    sim = teams()
+    shop, page = submit(sim, "service", SHOP), open_page(sim, "olga", has_own_process)
+    assert act(sim, page, "teardown", shop) == 200
+
+    for do in get_args(get_type_hints(Action)["do"]):
+        for subject in ("nope", shop):
+            assert act(sim, page, do, subject, task="nope.0", instances=1, version=0) == 404, (do, subject)
+
+
 def act_beyond_rights(has_own_process: bool) -> SimCluster:
     sim = teams()
     shop, bob = submit(sim, "service", SHOP), open_page(sim, "bob", has_own_process)
@@ -90,7 +102,7 @@ def act_beyond_rights(has_own_process: bool) -> SimCluster:
     act(sim, bob, "teardown", shop)
     act(sim, bob, "drain", sim.agents[0].agent_id)
     check_pages(sim, [ann, bob, olga], within_s=3)
-    assert [exchange.status for _, exchange in (*ann.actions, *bob.actions)] == [200, 403, 400, 403, 403]
+    assert [exchange.status for _, exchange in (*ann.actions, *bob.actions)] == [200, 403, 404, 403, 403]
     assert set(sim.leader.cluster.frameworks[shop].tasks) == {"shop.0.1", "shop.1.1", "shop.2.1"}
     return sim
 

@@ -31,7 +31,7 @@ from mesos_actor.protocol.errors import (
     SecurityError,
     StorageError,
 )
-from mesos_actor.protocol.ids import local, node_of
+from mesos_actor.protocol.ids import Address, local, node_of
 from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line
@@ -277,13 +277,13 @@ class Daemon:
     def _add_disk(self, runtime: Runtime, work_dir: Path) -> None:
         from mesos_actor.isolation.disk.space import DiskSpacePort
 
-        listeners = {"master": ("registry",), "agent": ("agent",), "both": ("registry", "agent")}[self.part.role]
-        self.disk = DiskSpacePort(work_dir, self.reserve, self._disk_low_bytes(), tuple(map(local, listeners)))
+        self.disk = DiskSpacePort(work_dir, self.reserve, self._disk_low_bytes())
         runtime.add_port("disk", self.disk)
 
-    def _disk_low_bytes(self) -> int:
+    def _disk_low_bytes(self) -> dict[Address, int]:
         agent, master = self.config.agent_settings(Resources()), self.config.master
-        return master.disk_low_bytes if self.part.role == "master" else agent.disk_low_bytes
+        marks = {"master": (local("registry"), master.disk_low_bytes), "agent": (local("agent"), agent.disk_low_bytes)}
+        return dict(mark for role, mark in marks.items() if self.part.role in (role, "both"))
 
     def _on_reload(self, config: StartConfig) -> None:
         self.config = config

@@ -18,7 +18,7 @@ from mesos_actor.isolation.disk.scanner import Look, LoopSchedule, Round, Schedu
 from mesos_actor.isolation.disk.usage import DiskUsage
 from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
+from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
     DiskSpace,
@@ -45,15 +45,14 @@ def space_of(path: Path) -> Space:
 
 
 class DiskSpacePort:
-    """Monitors the disk and notifies the local mailboxes `listeners`. The disk is full when less than `low_bytes` is
-    free (on a small disk, a twentieth of its size)."""
+    """Monitors the disk and notifies the local mailboxes in `low_bytes`. For each, the disk is full when less than its
+    number of bytes is free (on a small disk, a twentieth of its size)."""
 
     def __init__(
         self,
         work_dir: Path,
         reserve: Reserve,
-        low_bytes: int,
-        listeners: tuple[Address, ...] = (local("agent"),),
+        low_bytes: Mapping[Address, int],
         *,
         space: Callable[[Path], Space] = space_of,
         is_full: Callable[[Path], bool] = is_full,
@@ -62,11 +61,10 @@ class DiskSpacePort:
         self._work_dir = work_dir.absolute()
         self._reserve = reserve
         self.low_bytes = low_bytes
-        self._listeners = listeners
         self._space = space
         self._is_full = is_full
         self._new_schedule = schedule
-        self._lacking: Lacking = ""
+        self._lacking: dict[Address, Lacking] = {}
         #: Whether a write failed for lack of space and none has succeeded since; whether a reply is due.
         self._refused = self._asked = False
         self._timer: TimerHandle | None = None
@@ -118,22 +116,13 @@ class DiskSpacePort:
             self._outlet.log("disk_not_looked_at", "warning", path=str(self._work_dir), error=str(error))
             wait_s = RESERVE_AGAIN_S
         else:
-            was = self._lacking
-            self._lacking, missing = lacking(now, self.low_bytes, was)
             self._refused = self._refused and self._is_full(self._work_dir)
-            if self._refused and not self._lacking:
-                self._lacking, missing = (
-                    "space",
-                    now.free_bytes // LOW_SHARE,
-                )  # the space left under a quota is not reported
-            if self._lacking or was or self._asked:
-                self._asked = False
-                told = _told(self._work_dir, now, self._lacking, missing)
-                for listener in self._listeners:
-                    self._outlet.send(listener, told)
-            if not self._lacking:
+            for listener in self.low_bytes:
+                self._tell_space(listener, now)
+            self._asked = False
+            if not any(self._lacking.values()):
                 self._keep_reserve(now_s)
-                wait_s = next_look_s(now, self._last, max(now_s - self._last_s, 0.001), self.low_bytes)
+                wait_s = next_look_s(now, self._last, max(now_s - self._last_s, 0.001), max(self.low_bytes.values()))
             elif self._refused or not (now.free_bytes and (now.free_inodes or not now.inodes)):
                 # Besides our store, the launcher needs space to record task exits.
                 self._give_up_some()
@@ -142,11 +131,20 @@ class DiskSpacePort:
         self._tell_read_only(self._reserve.read_only)
         self._timer = self._outlet.call_later(int(wait_s * 1_000_000), self._look)
 
+    def _tell_space(self, listener: Address, now: Space) -> None:
+        was = self._lacking.get(listener, "")
+        what, missing = lacking(now, self.low_bytes[listener], was)
+        if self._refused and not what:
+            what, missing = "space", now.free_bytes // LOW_SHARE  # the space left under a quota is not reported
+        self._lacking[listener] = what
+        if what or was or self._asked:
+            self._outlet.send(listener, _told(self._work_dir, now, what, missing))
+
     def _tell_read_only(self, read_only: bool) -> None:
         if read_only != self._read_only:
             self._read_only = read_only
             text = f"{self._work_dir}: {remedy(read_only)}" if read_only else ""
-            for listener in self._listeners:
+            for listener in self.low_bytes:
                 self._outlet.send(listener, ReportCondition("disk-read-only", text, blocks_launches=True))
 
     def _give_up_some(self) -> None:

@@ -41,7 +41,7 @@ class Bench:
         self.port = DiskSpacePort(
             work_dir,
             self.reserve,
-            GIB,
+            {AGENT: GIB},
             space=self.space,
             is_full=lambda _: self.refuses,
             schedule=lambda: self.schedule,
@@ -85,6 +85,25 @@ def test_a_full_disk_is_told_until_there_is_room(bench: Bench) -> None:
     (last,) = bench.after(10)
     assert isinstance(last, DiskSpace)
     assert last.lacking == ""
+
+
+def test_the_master_and_the_agent_of_one_process_have_their_own_thresholds(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    registry, told = local("registry"), dict[Address, str]()
+    monkeypatch.setattr(bench, "send", lambda to, space: told.update({to: space.lacking}))
+    bench.port.low_bytes = {AGENT: GIB, registry: GIB // 4}
+
+    for free_bytes, expected in (
+        (GIB // 2, {AGENT: "space"}),
+        (GIB // 8, {AGENT: "space", registry: "space"}),
+        (GIB // 3, {AGENT: "space", registry: "space"}),
+        (GIB, {AGENT: "space", registry: ""}),
+        (2 * GIB, {AGENT: "", registry: ""}),
+    ):
+        bench.free_bytes = free_bytes
+        bench.after(2)
+        assert told == expected, free_bytes
 
 
 def test_a_read_only_disk_is_told_until_it_may_be_written(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:

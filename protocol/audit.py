@@ -8,7 +8,9 @@ import msgspec
 
 from mesos_actor.protocol.messages.access import AuditLine, OrderServed
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.secrets import SecretValue
+from mesos_actor.protocol.validation.quotas import amounts_text
 
 MAX_LINES = 20_000
 """Lines of all principals. Above this, the principal with the most lines loses its oldest."""
@@ -65,6 +67,9 @@ def _fields(value: msgspec.Struct) -> str:
 def _text(value: object) -> str:
     if isinstance(value, SecretValue):
         return value.name
+    if isinstance(value, Quota):  # its amounts are thousandths
+        guarantees, limits = amounts_text(value.guarantees, ";"), amounts_text(value.limits, ";")
+        return f"(role={value.role} guarantees={guarantees} limits={limits})"[:MAX_CHARS]
     if isinstance(value, bytes):
         return f"({len(value)} bytes)"
     if isinstance(value, tuple):

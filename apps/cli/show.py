@@ -196,7 +196,9 @@ def why(
 ) -> None:
     """Why it is not running: which agents were refused, who holds what is missing, and what would help.
 
-    Example: mesos-actor why 6f2c1d0a9b8e7f54-0003
+    Of a batch or a service it also shows the progress, and of a host what runs there.
+
+    Example: mesos-actor why web
     """
     rows = ask(masters, key_dir, insecure, timeout, "why", _match(task_id=subject, framework_id=framework))
     if not rows:

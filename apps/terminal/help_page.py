@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
+import sys
 from typing import Any
 
 from typer.core import TyperGroup
@@ -82,6 +83,19 @@ def summary(command: Any) -> str:
 
 class Commands(TyperGroup):
     """A group that lists its commands without cutting their summaries. The top group lists them in sections."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        # Typer reports a missing subcommand as an error whose text is the help, and errors are printed on one line.
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:
+            print(ctx.get_help(), file=sys.stderr)
+            ctx.exit(2)
+        return super().parse_args(ctx, args)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        if ctx.parent is not None and args[0] not in self.commands and not ctx.resilient_parsing:
+            names = ", ".join(name for name, command in self.commands.items() if not command.hidden)
+            ctx.fail(f"No such command {args[0]!r}; choose from {names}")
+        return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         shown = {name: command for name, command in self.commands.items() if not command.hidden}

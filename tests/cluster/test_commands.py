@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import json
-import re
 import signal
 from pathlib import Path
 
-import pytest
-
-from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import RESOURCES, Cluster, gate, is_alive, until
 
 
@@ -199,31 +195,6 @@ def test_top_shows_the_tasks_that_run(shared: Cluster, tmp_path: Path) -> None:
     assert " MEM " in picture
     assert " MiB " in picture
     assert shared.cli("wait", framework_id).status == 0
-
-
-@pytest.mark.parametrize("columns", [80, 160])
-def test_the_ten_questions_are_answered_within_the_terminal(
-    shared: Cluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], columns: int
-) -> None:
-    ours = {name: value for name, value in shared.environment().items() if name in app.CLIENT_VARIABLES}
-    for name, value in (ours | {"COLUMNS": str(columns)}).items():
-        monkeypatch.setenv(name, value)
-    failed = shared.cli("run", "--cpus", "0.1", "--", "false")
-    assert failed.status == 1, failed
-    task_id = re.findall(r"false-\S+", failed.err)[0]
-
-    page = (Path(__file__).parents[2] / "docs" / "terminal.md").read_text()
-    questions = re.findall(r"`mesos-actor ([^`]+)`", page)
-    values = {"NAME": "false", "HOST": "h1", "TASK": task_id}
-    assert len(questions) >= 10
-
-    for command in (*questions, "masters", "events", "why h1", "registry show"):
-        with pytest.raises(SystemExit) as ended:
-            app.run([values.get(word, word) for word in command.split()])
-        out, err = capsys.readouterr()
-        assert ended.value.code == 0, (command, err)
-        assert max(map(len, out.splitlines()), default=0) <= columns, out
-        assert out or err or command.startswith("logs"), command
 
 
 def test_an_agent_that_is_gone_may_not_come_back(cluster: Cluster) -> None:

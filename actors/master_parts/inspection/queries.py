@@ -157,6 +157,8 @@ def status_row(view: View) -> Row:
     cluster = view.cluster
     agents: Counter[str] = Counter(agent_state(agent) for agent in cluster.agents.values())
     agents.update(record.state for record in cluster.inactive_agents.values())
+    ordered = (agent for agent in cluster.agents.values() if agent.cordon or agent.agent_id in cluster.vacating)
+    modes = Counter(agent_mode(cluster, agent) for agent in ordered)
     frameworks = Counter("active" if f.connected else "disconnected" for f in cluster.frameworks.values())
     tasks: Counter[str] = Counter()
     for framework in cluster.frameworks.values():
@@ -170,6 +172,7 @@ def status_row(view: View) -> Row:
         "master_id": view.master_id,
         "term": view.term,
         "agents": {state: agents[state] for state in ("active", "disconnected", "recovering", "unreachable", "gone")},
+        "agent_modes": dict(sorted(modes.items())),
         "frameworks": {
             "active": frameworks["active"],
             "disconnected": frameworks["disconnected"],
@@ -321,9 +324,22 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
     row["tasks"] = len(framework.tasks)
     if framework.progress is not None:
         row["progress"] = {name: getattr(framework.progress, name) for name in PROGRESS_FIELDS}
+        row["ends_in_ms"] = _ends_in_ms(framework, view.now_us)
     row["offers"] = view.offers.count_of(framework.framework_id)
     row["used"] = amounts(total(task.resources for task in framework.tasks.values() if task.held))
     return row
+
+
+def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
+    """Estimate a running batch's remaining time from its speed since its first report to this leader, as the web page
+    does. None for other frameworks, and until an instance has ended."""
+    progress, (first_us, ended_then) = framework.progress, framework.first_report
+    if progress is None or framework.job is None or framework.job.kind != "batch" or not framework.connected:
+        return None
+    ended = progress.done + progress.failed + progress.skipped
+    if not progress.running or ended <= ended_then:
+        return None
+    return (progress.wanted - ended) * (now_us - first_us) // (ended - ended_then) // 1_000
 
 
 def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
@@ -387,10 +403,12 @@ def task_groups(framework: FrameworkEntry, task_id: str | None) -> Iterator[Sequ
 
 def task_row(view: View, task: TaskEntry) -> Row:
     agent = view.cluster.agents.get(task.agent_id) or view.cluster.inactive_agents.get(task.agent_id)
+    framework = view.cluster.frameworks.get(task.framework_id) or view.cluster.removed.get(task.framework_id)
     updated_us, _, reason, message = task.history[-1]
     return {
         "task_id": task.task_id,
         "framework_id": task.framework_id,
+        "framework_name": "" if framework is None else framework.info.name,
         "agent_id": task.agent_id,
         "hostname": "" if agent is None else agent.info.hostname,
         "agent_address": "" if agent is None else agent.info.address,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from mesos_actor.apps.terminal.cells import Quantity, age, amount, percent, usage
+from mesos_actor.apps.terminal.cells import Quantity, age, amount, duration, percent, usage
 from mesos_actor.apps.terminal.table import WIDE, Column, Row
 
 OWN_COLUMNS = {"cpus": 0, "mem": 0, "gpus": 1, "disk": 4}
@@ -62,6 +62,12 @@ def progress_of(framework: Row) -> str:
     return Quantity(f"{progress[word]}/{progress['wanted']} {word}{failed}", fraction, fraction)
 
 
+def ends_in(framework: Row) -> str:
+    """Return the leader's estimate of a batch's remaining time; empty if it has none."""
+    left_ms = framework.get("ends_in_ms")
+    return "" if left_ms is None else duration(left_ms / 1_000)
+
+
 def _conditions(row: Row) -> str:
     return "; ".join(f"{one['kind']} for {age(one['since_us'])}: {one['text']}" for one in row.get("conditions") or ())
 
@@ -92,6 +98,7 @@ FRAMEWORKS = (
     Column("KIND", lambda row: row.get("labels", {}).get("mesos-actor/kind", ""), optional=4),
     Column("STATE", "state"),
     Column("PROGRESS", progress_of, optional=1),
+    Column("ENDS IN", ends_in, right=True, optional=3),
     Column("PRINCIPAL", "principal", optional=2),
     Column("ROLES", "roles", optional=3),
     Column("TASKS", "tasks", right=True),
@@ -101,7 +108,8 @@ FRAMEWORKS = (
 )
 TASKS = (
     Column("TASK", "task_id"),
-    Column("NAME", "name", optional=4),
+    Column("JOB", "framework_name", optional=1),
+    Column("NAME", "name", optional=5),
     Column("STATE", _task_state),
     Column("SINCE", lambda row: age(row.get("updated_us", 0)), right=True),
     Column("HOST", "hostname"),

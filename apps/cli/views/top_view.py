@@ -49,6 +49,7 @@ COLUMNS = (
     Column("PEAK", lambda row: size(peak) if (peak := row.get("memory_peak_bytes")) else "", right=True, optional=4),
     Column("THROTTLED", lambda row: _cpu_time(ms) if (ms := row.get("throttled_ms")) else "", right=True, optional=4),
     Column("PROCESSES", "processes", right=True, optional=3),
+    Column("JOB", "framework_name", optional=1),
     Column("HOST", "hostname"),
 )
 """Only agents with cgroups fill LIMIT, PEAK and THROTTLED."""
@@ -103,7 +104,9 @@ async def take_sample(client: Client, before: Sequence[Row] = ()) -> Sample:
     silent = sorted(agent["hostname"] for agent, rows in zip(agents, answers, strict=True) if rows is None)
     names = ", ".join(silent[:MAX_SILENT]) + (", …" if len(silent) > MAX_SILENT else "")
     notice = f"without what runs on agents that do not answer: {names}" if silent else ""
-    return Sample(ranked([row for rows in answers for row in rows or ()], before), time.strftime("%H:%M:%S"), notice)
+    jobs = {row["framework_id"]: row["name"] for row in await client.query("frameworks")}
+    named = [row | {"framework_name": jobs.get(row["framework_id"], "")} for rows in answers for row in rows or ()]
+    return Sample(ranked(named, before), time.strftime("%H:%M:%S"), notice)
 
 
 async def show_live(client: Client, interval_s: float, view: View) -> None:

@@ -9,7 +9,7 @@ from mesos_actor.apps.cli.events import event_texts, holder_text
 from mesos_actor.apps.cli.output import Row, age, print_rows, printable
 from mesos_actor.apps.cli.submission.away import away_text
 from mesos_actor.apps.cli.views.problems import lines_of
-from mesos_actor.apps.cli.views.tables import REFUSALS, agent_state
+from mesos_actor.apps.cli.views.tables import REFUSALS, agent_state, ends_in, progress_of
 from mesos_actor.apps.terminal.style import Style
 
 MAX_LISTED, EXAMPLES = 10, 2
@@ -25,8 +25,9 @@ def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[st
     refusals = [row for row in rows if row["kind"] == "agent"]
     # A scheduler suppresses offers while it has nothing to launch. Then the hosts are not the cause of anything.
     is_content = bool(refusals) and all(row["reason"] == "suppressed" for row in refusals)
+    quota = next((row["text"] for row in refusals if row["reason"] == "quota"), "")
     for row in rows:
-        for text in _sentences(row, is_content):
+        for text in _sentences(row, is_content, quota):
             indent = " " * (len(text) - len(text.lstrip(" ")))
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
     if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
@@ -55,11 +56,25 @@ def _lack(row: Row) -> tuple[float, ...]:
     return (not row.get("holders"), len(missing), *(missing[name] for name in sorted(missing)))
 
 
-def _sentences(row: Row, is_content: bool) -> Iterator[str]:
+def _progress(framework: Row, is_content: bool) -> Iterator[str]:
+    """Say how far a job is, and why a batch that asks for nothing has instances left."""
+    if not (text := progress_of(framework)):
+        return
+    counts, left = framework["progress"], ends_in(framework)
+    yield f"Progress: {text}, {counts['running']} running." + (f" At this speed it ends in {left}." if left else "")
+    waiting = counts["wanted"] - sum(counts[name] for name in ("running", "done", "failed", "skipped"))
+    if is_content and waiting > 0 and framework["job"]["kind"] == "batch":
+        yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
+
+
+def _sentences(row: Row, is_content: bool, quota: str) -> Iterator[str]:
     match row["kind"]:
         case "framework":
             text = "It asks for no resources now" if is_content and "job" in row else row["text"]
             yield f"framework {row['framework_id']} ({row['name']}) is {row['state']}. {text}."
+            yield from _progress(row, is_content)
+            if quota:
+                yield f"A quota holds it back: {quota}."
             if away := away_text(row):
                 yield away
         case "task":
@@ -70,7 +85,8 @@ def _sentences(row: Row, is_content: bool) -> Iterator[str]:
         case "host":
             reason = f" ({row['cordon']['reason']})" if "reason" in (row["cordon"] or {}) else ""
             where = f"agent {row['agent_id']} on {row['hostname']}"
-            yield f"{where} is {agent_state(row)}{reason} and has {row.get('tasks', 0)} tasks"
+            tasks = row.get("tasks", 0)
+            yield f"{where} is {agent_state(row)}{reason} and has {tasks} task{'s' * (tasks != 1)}"
         case "holder":
             yield holder_text(row)
         case "refused-launch":

@@ -33,6 +33,15 @@ def test_a_word_that_is_no_command_gets_all_of_them() -> None:
     assert sorted(names(application("--help"))) == sorted(names(application("bogus"))) == sorted(everything)
 
 
+def test_a_group_without_a_known_command_lists_its_commands(capsys: pytest.CaptureFixture[str]) -> None:
+    groups = {str(group.name) for group in application().registered_groups}
+    for name in sorted(groups - {"masters"}):  # `masters` alone lists the masters
+        for words, expected in (((), "\nCommands:\n  "), (("bogus",), "No such command 'bogus'; choose from ")):
+            with pytest.raises(SystemExit) as ended:
+                run([name, *words])
+            assert ended.value.code == 2 and expected in capsys.readouterr().err, name
+
+
 def test_a_misspelt_variable_sends_no_command_to_another_cluster(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

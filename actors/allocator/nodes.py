@@ -68,6 +68,7 @@ class RoleMember(Node):
         "holds",
         "role",
         "scopes",
+        "top_role",
         "unanswered",
         "waits_since",
         "wanted",
@@ -78,6 +79,7 @@ class RoleMember(Node):
         self.framework_id = framework_id
         self.role = role
         parts = role.split("/")
+        self.top_role = parts[0]
         self.scopes = frozenset(["*", *("/".join(parts[:n]) for n in range(1, len(parts) + 1))])
         """The roles whose reservations it may use, and REVOCABLE if it takes such resources."""
         self.account: Account | None = None

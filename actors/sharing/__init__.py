@@ -1,8 +1,8 @@
 """Parts that share the cluster among teams, beyond the allocator's fair order.
 
 `quotas` takes operators' orders and passes them to the allocator; `consumption` adds up what roles consume, for orders
-and queries. `preemption` makes room for waiting tasks: `sites` describes the agents, and `victims` plans.
-`gang_launches` launches all or nothing, and `principal_limits` bounds tasks and offers. The allocator's side is in
-allocator/policy.py. `oversubscription` is the agent's part that lends unused resources, and `revocable` is the
-master's. `unplaceable` finds demand that can run nowhere. See docs/quotas.md.
+and queries. `preemption` makes room for waiting tasks: `sites` describes the agents, `victims` plans, and
+`repeated_victims` protects restarted work. `gang_launches` launches all or nothing, and `principal_limits` bounds tasks
+and offers. The allocator's side is in allocator/policy.py. `oversubscription` is the agent's part that lends unused
+resources, and `revocable` is the master's. `unplaceable` finds demand that can run nowhere. See docs/quotas.md.
 """

@@ -48,6 +48,10 @@ class GangLaunches:
                 self.launches.use(ctx, framework, accept, MAX_GANG_TASKS)
             else:
                 self.launches.refuse(ctx, framework, accept, *refusal)
+        if refusal is None:
+            gang = tuple(task.task_id for one in message.accepts for launch in one.operations for task in launch.tasks)
+            for entry in filter(None, map(framework.tasks.get, gang)):
+                entry.gang = gang
 
     def _host_of(self, accept: Accept) -> str:
         found = self.outstanding.get(accept.offer_ids[0]) if accept.offer_ids else None

@@ -26,7 +26,8 @@ from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.offers import CLAIMS_PASS_US, Offers
 from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.sites import Sites, is_ending
+from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
+from mesos_actor.actors.sharing.sites import Sites, is_ending, tasks_of
 from mesos_actor.actors.sharing.unplaceable import unplaceable_clients
 from mesos_actor.actors.sharing.victims import Holding, Need, Planner, Site
 from mesos_actor.protocol.ids import AgentId
@@ -96,9 +97,10 @@ class Preemption:
         self._unplaceable: set[RoleMember] = set()
         self._unplaceable_until_us = 0
         self._work = 0
+        self.repeated = RepeatedVictims(self.cluster.frameworks)
         if offers.policy is not None:
             self.state: AllocatorState = offers.policy.state
-            self.sites = Sites(tables, self.state)
+            self.sites = Sites(tables, self.state, self.repeated)
             self.state.suitability.unmet = self.sites.unmet
             self.state.are_roles_teams = lambda: self.cluster.access.enforced
 
@@ -106,6 +108,7 @@ class Preemption:
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self.cluster.flush()
         self.state.refresh()
+        self.repeated.update(ctx.now_us)
         ranges = self._priority_ranges(ctx)
         for effort in list(self.efforts.values()):
             self._follow_victims(ctx, effort)
@@ -274,17 +277,14 @@ class Preemption:
         # A sidecar should end with its main task. One that only has a sidecar's name is killed at the limit.
         effort.victims += ((agent_id, Holding(victim.client, one, (), ())) for one in victim.sidecars)
         agent = self.cluster.agents[agent_id]
-        why = "has a higher priority" if self.state.outranks(effort.client, victim.client) else "is guaranteed"
+        outranks = self.state.outranks(effort.client, victim.client)
+        why = "has a higher priority" if outranks else "is guaranteed"
         is_seen = self.cluster.access.may_see_role(self.state.frameworks[framework_id].principal, effort.client.role)
         whose = f"in role '{effort.client.role}'" if is_seen else "of another team"
         cause = f"for a task {whose} that {why}"
-        if isinstance(subject, TaskEntry):
-            tasks = [subject]
-        else:
-            own = (task for task in agent.tasks if task.framework_id == framework_id and task.held)
-            tasks = [task for task in own if task.executor_id == subject.info.executor_id]
-        for task in tasks:
+        for task in tasks_of(agent, framework_id, subject):
             if not is_ending(agent, task):
+                self.repeated.preempted(task, None if outranks else effort.client.top_role)
                 self.tables.journal.add(ctx, "task-preempted", cause, agent_id, framework_id, task.task_id)
                 ctx.log("task_preempted", task=task.task_id, framework=framework_id, by=effort.client.framework_id)
                 task.killed_by = PREEMPTION

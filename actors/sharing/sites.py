@@ -10,6 +10,7 @@ from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.schedulers.constraints import first_unmet, is_one_per_agent, parse_constraint
+from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
 from mesos_actor.actors.sharing.victims import Holding, Site
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
@@ -39,10 +40,19 @@ def is_ending(agent: AgentEntry, task: TaskEntry) -> bool:
     return task.state is TaskState.KILLING or (task.framework_id, task.task_id) in agent.kills
 
 
+def tasks_of(agent: AgentEntry, framework_id: FrameworkId, subject: TaskEntry | ExecutorEntry) -> list[TaskEntry]:
+    """The task itself, or the executor's tasks that hold resources."""
+    if isinstance(subject, TaskEntry):
+        return [subject]
+    own = (task for task in agent.tasks if task.framework_id == framework_id and task.held)
+    return [task for task in own if task.executor_id == subject.info.executor_id]
+
+
 class Sites:
     """Reads the master's tables for the planner."""
 
-    def __init__(self, tables: TermTables, state: AllocatorState) -> None:
+    def __init__(self, tables: TermTables, state: AllocatorState, repeated: RepeatedVictims) -> None:
+        self._repeated = repeated
         self._cluster = tables.cluster
         self._outstanding = tables.outstanding
         self._state = state
@@ -74,7 +84,8 @@ class Sites:
         holdings = self._tasks(client, agent, evicts)
         for framework_id, executors in agent.executors.items():  # last: each takes all its tasks with it
             for one in (one for one in executors.values() if one.held and one.info.resources):
-                holdings.append(self._holding(client, self._holder(framework_id, one.role), one, one.info.resources))
+                holding = self._holding(client, self._holder(framework_id, one.role), one, one.info.resources)
+                holdings.append(self._with_losses(client, agent, holding))
         for offer_id in self._outstanding.of_agent(agent.agent_id):
             found = self._outstanding.get(offer_id)
             if found is not None:
@@ -86,8 +97,9 @@ class Sites:
         return Site(pool, vector, kinds.vector(free.unreserved()), holdings, is_unwanted)
 
     def _tasks(self, client: RoleMember, agent: AgentEntry, evicts: bool) -> list[Holding]:
-        """The tasks in the order in which they are chosen: those that are ending, and then the youngest. Priorities
-        only reorder the tasks of one team, so that a high priority does not shift the loss to another team."""
+        """The tasks in the order in which they are chosen: those that are ending, and then the youngest of those with
+        the fewest losses. Priorities only reorder the tasks of one team, so that a high priority does not shift the
+        loss to another team."""
         frameworks = self._cluster.frameworks
         pods: dict[TaskEntry, list[TaskEntry]] = {}
         for task in agent.tasks:
@@ -106,11 +118,19 @@ class Sites:
             if is_ending(agent, task):
                 ending.append(holding._replace(is_ending=True))
             else:
-                by_age.append(holding)
+                by_age.append(self._with_losses(client, agent, holding))
+        by_age.sort(key=lambda one: one.losses)
         teams: dict[Hashable, list[Holding]] = {}
         for holding in sorted(by_age, key=lambda one: self._state.priority_of(one.client))[::-1]:
             teams.setdefault(self._state.team_of(holding.client), []).append(holding)
         return ending + [teams[self._state.team_of(holding.client)].pop() for holding in by_age]
+
+    def _with_losses(self, client: RoleMember, agent: AgentEntry, holding: Holding) -> Holding:
+        if not self._repeated or isinstance(holding.subject, str):
+            return holding
+        tasks = tasks_of(agent, holding.client.framework_id, holding.subject)
+        losses, is_protected = self._repeated.standing(tasks, client.top_role)
+        return holding._replace(losses=losses, is_protected=is_protected)
 
     def _holder(self, framework_id: FrameworkId, role: Role) -> RoleMember:
         return self._state.frameworks[framework_id].clients[role]

@@ -1,9 +1,10 @@
 """Plans where a framework's waiting tasks can go, and which tasks must end for that. Pure: a plan changes nothing.
 
-A task may be preempted for one of two reasons, and neither can apply in both directions, so there is no loop:
+A task may be preempted for one of two reasons, and neither can apply in both directions:
 
 - Guarantee: the waiting task is within a guarantee of its role. The victim is outside that role, and is above every
-  guarantee that it does not share with the waiting task.
+  guarantee that it does not share with the waiting task. It is not protected (repeated_victims.py), unless it holds a
+  resource of which too little is free for the guarantees: it then cannot start again while that lasts.
 - Priority: the victim belongs to the same team, and has a lower priority.
 
 While it plans, the planner charges its decisions to the allocator's quota accounts, and takes all of that back at the
@@ -38,6 +39,9 @@ class Holding(NamedTuple):
     """Whether it is a task that is being killed already."""
     sidecars: tuple[TaskEntry, ...] = ()
     """The tasks that end with it; their resources are included."""
+    losses: int = 0
+    is_protected: bool = False
+    """How often the waiting framework's team has preempted this work, and whether it is protected from that team."""
 
 
 class Site:
@@ -80,6 +84,9 @@ class Planner:
         self._planned = state.kinds.zero
         self._level: Account | None = None
         """The account whose guarantee covers the task that is being placed."""
+        meters = () if client.account is None else (one for meter in client.account.meters for one in meter.chain)
+        self._short = {meter for meter in meters if meter.consumed + meter.below > meter.limit}
+        """The client's meters that cannot keep the headroom below them, before any charge of a plan."""
 
     def plan(
         self,
@@ -133,13 +140,14 @@ class Planner:
                 costs[site] = (site.is_unwanted, *self._cost(victims))
         yield from ((site, True) for site in sorted(costs, key=costs.__getitem__))
 
-    def _cost(self, victims: list[Holding]) -> tuple[int, int, int]:
-        """Lower is better: a low priority in the client's own team, few kills, and young tasks."""
+    def _cost(self, victims: list[Holding]) -> tuple[int, int, int, int]:
+        """Lower is better: a low priority in the client's own team, few earlier losses, few kills, and young tasks."""
         state = self._state
         killed = [one for one in victims if not (one.is_ending or isinstance(one.subject, str))]
         tasks = [(one.client, one.subject.number if isinstance(one.subject, TaskEntry) else 0) for one in killed]
         own = [state.priority_of(one) for one, _ in tasks if state.team_of(one) == state.team_of(self._client)]
-        return max(own, default=-(1 << 30)), len(tasks), -min((number for _, number in tasks), default=0)
+        losses, oldest = sum(one.losses for one in killed), min((number for _, number in tasks), default=0)
+        return max(own, default=-(1 << 30)), losses, len(tasks), -oldest
 
     def _place(self, site: Site, shape: Vector, with_victims: bool) -> bool:
         self._level = self._guaranteeing(shape)
@@ -163,7 +171,7 @@ class Planner:
         holdings = iter(site.holdings)
         while lacking := self._lacking(site, shape):
             helpful = (one for one in holdings if any(one.usable[place] for place in lacking))
-            victim = next((one for one in helpful if self._is_victim(one.client)), None)
+            victim = next((one for one in helpful if self._is_victim(one.client) and not self._is_spared(one)), None)
             if victim is None:
                 for one in chosen:
                     self._free(site, one, -1)
@@ -229,6 +237,12 @@ class Planner:
             ):
                 return account
         return None
+
+    def _is_spared(self, holding: Holding) -> bool:
+        if not (holding.is_protected and self.evicts) or self._state.outranks(self._client, holding.client):
+            return False
+        meters = () if holding.client.account is None else holding.client.account.meters
+        return all(self._short.isdisjoint(meter.chain) for meter in meters if holding.unreserved[meter.place])
 
     def _is_victim(self, holder: RoleMember) -> bool:
         if not self.evicts or self._state.outranks(self._client, holder):

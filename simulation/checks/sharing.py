@@ -14,8 +14,9 @@ from mesos_actor.actors.master import Master
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
 from mesos_actor.actors.sharing.consumption import consumption
+from mesos_actor.actors.sharing.repeated_victims import MIN_PROTECTION_US
 from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
-from mesos_actor.protocol.ids import address, host_of
+from mesos_actor.protocol.ids import address, host_of, is_sidecar
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
 from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
@@ -100,8 +101,7 @@ class QuotasHold(_OffersInvariant):
 
 class PreemptionIsJustified(ClusterInvariant):
     """A task is preempted only while its own team has demand of a higher priority, or while another role with a
-    guarantee has demand and the task's role is above its own guarantee. A victim has neither claim on its preemptor, so
-    preemption cannot loop."""
+    guarantee has demand and the task's role is above its own guarantee. A victim has neither claim on its preemptor."""
 
     name = "preemption-is-justified"
     looks_at = ("timer",)
@@ -137,6 +137,53 @@ class PreemptionIsJustified(ClusterInvariant):
                 elif not is_protected and not quotas.keys().isdisjoint(lineage(role)):
                     return True
         return False
+
+
+class _Streak:
+    """The preemptions of one framework since any of its tasks last ended otherwise."""
+
+    def __init__(self, since_us: int) -> None:
+        self.since_us = since_us
+        self.running: set[TaskEntry] = set()
+        self.victims: set[TaskEntry] = set()
+        #: size of a task -> the most that ran at once
+        self.widest: Counter[str] = Counter()
+
+
+class PreemptionIsBounded(ClusterInvariant):
+    """While the quotas and the agents stay as they are, the guarantees of one top-level role preempt the same work only
+    a logarithmic number of times. So a task that is started again after each preemption finishes in the end."""
+
+    name = "preemption-is-bounded"
+    looks_at = ("timer",)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._conditions: object = None
+        self._streaks: dict[FrameworkEntry, _Streak] = {}
+
+    def look(self, event: Event) -> None:
+        leader = self.sim.leading_host() if event.detail == "claims" else None
+        if leader is None or leader.name != event.host or not leader.actor.cluster.quotas:
+            return
+        cluster, now_us = leader.actor.cluster, self.sim.world.now_us
+        conditions = (cluster, dict(cluster.quotas), [(one.total, one.connected) for one in cluster.agents.values()])
+        if conditions != self._conditions:
+            self._conditions, self._streaks = conditions, {}
+        teams = len({lineage(role)[0] for role, quota in cluster.quotas.items() if quota.guarantees})
+        highest = max((priority_of(one.info.labels) for one in cluster.frameworks.values()), default=0)
+        for framework in cluster.frameworks.values():
+            running = {task for task in framework.tasks.values() if task.held and not is_sidecar(task.task_id)}
+            streak = self._streaks.get(framework)
+            has_ended = streak is not None and any(task.killed_by != PREEMPTION for task in streak.running - running)
+            if streak is None or has_ended or priority_of(framework.info.labels) < highest:
+                self._streaks[framework] = streak = _Streak(now_us)
+            streak.running = running
+            streak.victims |= {task for task in running if task.killed_by == PREEMPTION}
+            streak.widest |= Counter(f"{task.role} {task.resources.scalars()}" for task in running)
+            times = 2 + ((now_us - streak.since_us) // MIN_PROTECTION_US + 1).bit_length()
+            if len(streak.victims) > max(1, teams) * streak.widest.total() * times:
+                self.fail(f"{framework.framework_id} has lost {len(streak.victims)} tasks in a row, and finished none")
 
 
 class GangsAreWhole(_OffersInvariant):
@@ -295,6 +342,7 @@ class LentResourcesReturn(ClusterInvariant):
 SHARING: tuple[type[ClusterInvariant], ...] = (
     QuotasHold,
     PreemptionIsJustified,
+    PreemptionIsBounded,
     GangsAreWhole,
     GangsKnowTheirPeers,
     DemandIsServed,

@@ -66,6 +66,7 @@ class TaskEntry:
         "executor_id",
         "forwarded",
         "framework_id",
+        "gang",
         "healthy",
         "held",
         "history",
@@ -115,6 +116,8 @@ class TaskEntry:
         self.healthy: bool | None = None
         #: the principal that requested the kill, unless the framework did
         self.killed_by = Principal("")
+        #: all tasks of its gang, if this leader has launched it in one
+        self.gang: tuple[TaskId, ...] = ()
         #: when the task was last reconciled with its agent
         self.asked_us = 0
         #: (when, state, reason, message), oldest first

@@ -6,7 +6,7 @@ from typing import Protocol
 
 from mesos_actor.actors.lane.frames import MAX_WINDOW_CALLS, PIECE_BYTES, Payload, Reply, Request
 
-OVERDUE_S = 0.05
+OVERDUE_S = 0.1
 """When a batch has run this long, the calls that wait in it or behind it are returned to the client."""
 
 

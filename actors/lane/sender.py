@@ -8,8 +8,10 @@ from typing import Generic, TypeVar
 
 from mesos_actor.actors.lane.frames import MAX_WINDOW_BYTES, MAX_WINDOW_CALLS, JournalReader, Payload, Reply, Request
 
-WINDOW_US = 10_000
-"""Limit on the expected total duration of a window with several calls."""
+BATCH_US = 25_000
+"""Limit on the expected total duration of a batch with several calls. On a busy host, a batch itself costs 1 ms."""
+WINDOW_US = 2 * BATCH_US
+"""The same for a window. The second batch waits in the worker, so its process does not wait for the client."""
 
 C = TypeVar("C")
 
@@ -26,6 +28,7 @@ class Sender(Generic[C]):
         self._sent = 0
         self._received = 0
         self._window_us = 0
+        self._batch_us = 0
         self._window_bytes = 0
         self._function = b""
 
@@ -35,10 +38,11 @@ class Sender(Generic[C]):
         return len(self.window) <= MAX_WINDOW_CALLS // 2 and self._window_us <= WINDOW_US // 2
 
     def fits(self, size_bytes: int, expected_us: int) -> bool:
-        """Whether the window has room for such a call. An empty window has room for any call."""
+        """Whether the window and the next batch have room for such a call. An empty window has room for any call."""
         return not self.window or (
             len(self.window) < MAX_WINDOW_CALLS
             and self._window_us + expected_us <= WINDOW_US
+            and self._batch_us + expected_us <= BATCH_US
             and self._window_bytes + size_bytes <= MAX_WINDOW_BYTES
         )
 
@@ -48,6 +52,7 @@ class Sender(Generic[C]):
         self._function = function
         self.window.append((call, (changed, arguments), expected_us))
         self._window_us += expected_us
+        self._batch_us += expected_us
         self._window_bytes += len(changed) + len(arguments)
 
     def batch(self) -> Request:
@@ -59,7 +64,7 @@ class Sender(Generic[C]):
         return self._request(max(self._received, self.finished), self.journal.size_bytes)
 
     def _request(self, first: int, poll_bytes: int | None) -> Request:
-        self._sent = self.finished + len(self.window)
+        self._sent, self._batch_us = self.finished + len(self.window), 0
         calls = tuple(payload for _, payload, _ in islice(self.window, first - self.finished, None))
         return Request(self.task_id, first, calls, poll_bytes)
 

@@ -114,7 +114,9 @@ class ClusterExecutor(Executor):
         log = log or Log(level="warning")
         self._calls = calls = Calls(max_pending, log)
         share = Resources.of(cpus=cpus, mem=mem_mb)
-        framework = CallableFramework(worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer)
+        framework = CallableFramework(
+            worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
+        )
         framework.roles = (role,)
         framework.name = name
         framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled

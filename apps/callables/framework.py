@@ -21,6 +21,7 @@ from mesos_actor.actors.lane.frames import MAX_WINDOW_CALLS, Reply
 from mesos_actor.apps.callables.content import CallContent
 from mesos_actor.apps.callables.leases import Leases
 from mesos_actor.apps.callables.links import TICK_S, Dialer, Links, Received
+from mesos_actor.apps.callables.loans import Borrower, Returned
 from mesos_actor.apps.callables.reads import MAX_READ_ATTEMPTS, PIECE_BYTES, READ, READ_RETRY_S, CallReads
 from mesos_actor.apps.callables.state import Call, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
 from mesos_actor.apps.callables.waits import WAITS, CallWaits
@@ -95,7 +96,7 @@ class _LostCall(NamedTuple):
 
 class CallableFramework(Framework):
     """Schedules calls on workers. `share` is the resources of one call; `worker` is the template for executors.
-    Without a `dialer` for the lane, every call is a task."""
+    Without a `dialer` for the lane, every call is a task. For the `borrower`, see loans.py."""
 
     failover_timeout_s = 60
     """Lets calls survive a master restart or a short network partition."""
@@ -114,6 +115,7 @@ class CallableFramework(Framework):
         max_workers: int = 1_000_000,
         masters: str = "",
         dialer: Dialer | None = None,
+        borrower: Borrower | None = None,
     ) -> None:
         self.share = share
         self.submitter = submitter
@@ -127,7 +129,7 @@ class CallableFramework(Framework):
         self.launched: dict[str, Call] = {}
         self.links = Links(self, dialer, submitter.tell)
         self.workers = Workers(self, worker, slots, self.links)
-        self.leases = Leases(self, self, self.links)
+        self.leases = Leases(self, self, self.links, borrower)
         #: Agent with a different Python version -> its error message.
         self.refused: dict[AgentId, str] = {}
         self.reads = CallReads(self)
@@ -155,6 +157,8 @@ class CallableFramework(Framework):
         elif isinstance(value, Received):
             self.links.on_frame(value.worker)
             self.leases.on_reply(value.worker, _REPLIES.decode(value.frame))
+        elif isinstance(value, Returned):
+            self.leases.on_returned(value)
         elif isinstance(value, Cancelled):
             self.waiting.pop(value.number, None)
         elif isinstance(value, Closing):
@@ -163,6 +167,7 @@ class CallableFramework(Framework):
 
     def _close(self, closing: Closing) -> None:
         self.closing = True
+        self.leases.recall()
         self.terminated = self.terminated or closing.grace_s is not None
         if closing.drop:
             self.dropping = True
@@ -176,6 +181,8 @@ class CallableFramework(Framework):
     def _advance(self) -> None:
         """Do the work that any event may have made possible. Must be the last action of a callback."""
         self.leases.dispatch()
+        if not (self.waiting or self.launched or self.closing):
+            self.leases.lend()
         self._wake_up()
         self._rest_if_idle()
         if not self.ticking and (self.workers or self.leases.live or self.leases.ended):

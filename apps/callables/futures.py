@@ -8,6 +8,7 @@ import mmap
 import os
 import sys
 import threading
+import time
 import weakref
 from collections.abc import Callable, Sequence
 from concurrent.futures import BrokenExecutor, Future
@@ -17,10 +18,9 @@ from typing import Any, TypeVar
 
 from mesos_actor.apps.callables.content import CallContent
 from mesos_actor.apps.callables.framework import CallableFramework, Cancelled, Closing, Submitted
+from mesos_actor.apps.callables.local_channel import LocalChannel, result_file
 from mesos_actor.apps.callables.results import WorkerLost, opened
 from mesos_actor.apps.callables.wire import FileNote, LaneAddress
-from mesos_actor.isolation.inside import open_inside
-from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.logs import Log
 
@@ -33,6 +33,9 @@ MAX_MAPPED_RESULTS = 16
 
 MAX_PENDING_BYTES = 4 << 30
 """Limit on the total pickled size of unfinished calls, at which `submit` blocks. A single call always fits."""
+YIELD_CALLS = 64
+"""`submit` releases the GIL each time that this many more calls are unfinished. Otherwise the scheduler would wait 5 ms
+for the GIL after each system call, and no call would start until a loop of submissions has ended."""
 
 R = TypeVar("R")
 
@@ -105,6 +108,7 @@ class Calls:
         self._opening: dict[int, threading.Thread] = {}
         self._ended = threading.Event()
         self.thread: threading.Thread
+        self.channel = LocalChannel(lambda returned: self.framework.post(returned), self.settle)
 
     def start(self, framework: CallableFramework, run: Callable[[CallableFramework], object], name: str) -> None:
         """Run the scheduler in a thread. The interpreter waits for all calls before it exits."""
@@ -133,24 +137,33 @@ class Calls:
         """Waits while there are too many unfinished calls. Raises RuntimeError after `close`, and BrokenExecutor when
         the scheduler has failed."""
         size_bytes = content.size_bytes
-        if not self._room.take(size_bytes, wait=threading.current_thread() is not self.thread):
+        if not (self._room.take(size_bytes, wait=False) or self._room.take(size_bytes, wait=not self._is_needed())):
             raise RuntimeError("too many calls are unfinished, and a done-callback cannot wait for them")
         future: CallFuture[Any] = CallFuture()
         try:
             with self._lock:
                 self._check_open()
                 number = next(self._numbers)
-                try:
-                    self.framework.post(Submitted(number, content))
-                except LocalError:
-                    if not self.framework._over:
-                        raise  # otherwise `_run` is about to set the error on all futures
+                # A call that went ahead of unfinished ones could start before them.
+                if not self._futures and (task_id := self.channel.send(number, content)):
+                    future._state, future.task_id = RUNNING, task_id
+                else:
+                    self._post(Submitted(number, content))
                 self._futures[number] = future
         except BaseException:
             self._room.leave(size_bytes)
             raise
         future.add_done_callback(partial(self._forget, number, size_bytes))
+        if len(self._futures) % YIELD_CALLS == YIELD_CALLS - 1:
+            time.sleep(0)
         return future
+
+    def _post(self, submitted: Submitted) -> None:
+        try:
+            self.framework.post(submitted)
+        except LocalError:
+            if not self.framework._over:
+                raise  # otherwise `_run` is about to set the error on all futures
 
     def failed(self, error: Exception) -> CallFuture[Any]:
         """Return a failed future for a call that cannot be sent. Raises the same errors as `submit`."""
@@ -175,7 +188,11 @@ class Calls:
 
     def in_own_thread(self) -> bool:
         """Whether the caller is in a thread that runs done-callbacks, and so cannot wait for the scheduler's end."""
-        return threading.current_thread() in (self.thread, *self._opening.copy().values())
+        return self._is_needed() or threading.current_thread() in self._opening.copy().values()
+
+    def _is_needed(self) -> bool:
+        """Whether other calls cannot finish while the caller's thread waits."""
+        return threading.current_thread() in (self.thread, *self.channel.threads)
 
     def _check_open(self) -> None:
         if self._shut:
@@ -205,6 +222,7 @@ class Calls:
             run(self.framework)
         except BaseException as error:  # noqa: BLE001 - whatever it was, every waiting caller has to be told
             broken = error
+        self.channel.close()
         with self._lock:
             self._broken = broken
             opening = dict(self._opening)
@@ -286,16 +304,9 @@ class Calls:
 
 def _mapped(address: LaneAddress, note: FileNote) -> memoryview | None:
     """Map a worker's result file into memory. Returns None if only its agent can read it."""
-    with contextlib.suppress(OSError, ValueError), contextlib.ExitStack() as descriptors:
-        if address.boot_id != boot_id():
-            return None
-        directory = os.open(address.results_path, os.O_PATH | os.O_DIRECTORY)
-        descriptors.callback(os.close, directory)
-        found = os.fstat(directory)
-        if (found.st_dev, found.st_ino) == address.results_inode:
-            file = open_inside(directory, note.path.rpartition("/")[2], os.O_RDONLY | os.O_NONBLOCK)
-            descriptors.callback(os.close, file)
-            return memoryview(mmap.mmap(file, note.size_bytes, access=mmap.ACCESS_READ))
+    name = note.path.rpartition("/")[2]
+    with contextlib.suppress(OSError, ValueError), result_file(address, name, os.O_RDONLY | os.O_NONBLOCK) as file:
+        return memoryview(mmap.mmap(file, note.size_bytes, access=mmap.ACCESS_READ))
     return None
 
 

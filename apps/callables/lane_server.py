@@ -13,7 +13,8 @@ import msgspec
 
 from mesos_actor.actors.lane.frames import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, Payload, Reply, Request
 from mesos_actor.actors.lane.receiver import OVERDUE_S, Receiver
-from mesos_actor.apps.callables.wire import BATCH_HEADER_BYTES, RESULTS, LaneAddress, WorkerSettings
+from mesos_actor.apps.callables.framing import framed
+from mesos_actor.apps.callables.wire import RESULTS, LaneAddress, WorkerSettings, channel_name
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.transport.lane import LaneListener
 
@@ -25,7 +26,7 @@ class LeaseRunner:
 
     The process gets `descriptors`: a channel for batches, on which it sends a byte whenever it is idle; a pipe from
     which it takes one permit for each call of a batch but the first; and the journal. Either the process or `revoke`
-    reads a permit, never both.
+    reads a permit, never both. An empty batch ends the lease.
     """
 
     def __init__(self, journal: Path, send: Callable[[Reply], None], on_ready: Callable[[], None]) -> None:
@@ -73,11 +74,12 @@ class LeaseRunner:
         self._loop.remove_reader(self._channel)
         self._loop.remove_writer(self._channel)
         self._opened.close()
+        self._path.with_name(channel_name(self._path.name)).unlink(missing_ok=True)
         if self.receiver.released:
             self._path.unlink(missing_ok=True)
 
     def _write(self, batch: bytes) -> None:
-        self._unsent += len(batch).to_bytes(BATCH_HEADER_BYTES) + batch
+        self._unsent += framed(batch)
         self._flush()
 
     def _flush(self, was_waiting: bool = False) -> None:

@@ -12,9 +12,10 @@ from mesos_actor.actors.lane.frames import PIECE_BYTES, Reply, Request
 from mesos_actor.actors.lane.sender import WINDOW_US, Sender
 from mesos_actor.apps.callables.content import CallContent
 from mesos_actor.apps.callables.links import TICK_S, Links
+from mesos_actor.apps.callables.loans import UNREAD, Borrower, Returned
 from mesos_actor.apps.callables.reads import MAX_READ_ATTEMPTS, READ_RETRY_S
 from mesos_actor.apps.callables.state import Call, Submitter, Worker, is_missing
-from mesos_actor.apps.callables.wire import FILE, FORGET, RESULTS, result_name
+from mesos_actor.apps.callables.wire import FILE, FORGET, RESULTS, channel_name, result_name
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.values import Status
@@ -66,13 +67,16 @@ class Lease(Sender[Call]):
         self.age_ticks = 0
         #: Ticks since a call was sent or the journal grew.
         self.quiet_ticks = 0
+        #: The borrower's call that the process did not answer. The lease's terminal status tells why.
+        self.unanswered: Call | None = None
 
 
 class Leases:
     """The leases of `framework`, which launches their tasks and forwards its callbacks here."""
 
-    def __init__(self, framework: Framework, scheduler: Scheduler, links: Links) -> None:
+    def __init__(self, framework: Framework, scheduler: Scheduler, links: Links, borrower: Borrower | None) -> None:
         self._framework = framework
+        self._borrower = borrower
         self._scheduler = scheduler
         self._links = links
         #: Leases whose tasks have not ended, by task id.
@@ -85,12 +89,17 @@ class Leases:
         self._abandoned: dict[str, Lease] = {}
         #: Ended leases whose journals are being read.
         self.ended: dict[str, Lease] = {}
+        #: The live leases on the submitter's host that take calls, in the order in which they are lent.
+        self._near: dict[str, Lease] = {}
+        #: The lease that the borrower has. It gets no batch, and is not released.
+        self.lent: Lease | None = None
+        self._borrowed_calls = 0
         self._estimates_us: dict[str, int] = {}
         self._made = 0
 
     def busy(self) -> bool:
-        """Whether any lease has an unfinished call."""
-        return bool(self.ended) or any(lease.window for lease in self.live.values())
+        """Whether any lease has an unfinished call, or is lent."""
+        return bool(self.ended or self.lent) or any(lease.window or lease.unanswered for lease in self.live.values())
 
     def count(self) -> int:
         """Return the number of leases that count towards the limit on workers."""
@@ -111,7 +120,11 @@ class Leases:
         """Give the lease no more calls, and release it if it has none."""
         lease.closed = True
         self.imminent.pop(lease.task_id, None)
-        self._classify(lease)
+        self._near.pop(lease.task_id, None)
+        if lease is self.lent:
+            self.recall()
+        else:
+            self._classify(lease)
 
     def _classify(self, lease: Lease) -> None:
         if lease.wants_calls and not lease.closed:
@@ -129,10 +142,13 @@ class Leases:
         waiting = self._scheduler.waiting
         if not waiting:
             return
-        share = -(-len(waiting) // max(1, len(self._ready)))
+        self.recall()
+        # Up to half of the calls are left for the leases that ask later, so that all finish at about the same time.
+        share = -(-len(waiting) // max(1, min(self.count(), 2 * len(self._ready))))
         for lease in sorted(self._ready.values(), key=lambda lease: len(lease.window)):
-            if self._fill(lease, share):
-                lease.quiet_ticks = 0
+            left = share
+            while lease.wants_calls and (added := self._fill(lease, left)):
+                left, lease.quiet_ticks = left - added, 0
                 self._links.send(lease.worker, lease.batch())
             self._classify(lease)
             if not waiting:
@@ -169,19 +185,21 @@ class Leases:
 
     def _read(self, lease: Lease, offset_bytes: int, piece: bytes) -> bool:
         """Settle the calls that a piece of the journal finishes. Returns whether the piece had new bytes."""
-        assert lease.status is not None
         before_bytes, first = lease.journal.size_bytes, lease.finished
         for number, (call, result, took_us) in enumerate(lease.results(offset_bytes, piece), first):
             self._estimate(call.content.function_name, took_us)
             if result[:1] == FILE:
-                name = TaskId(result_name(lease.task_id, number))
-                self._scheduler.fetch(call, lease.worker, replace(lease.status, task_id=name, data=result))
+                self._fetch(lease, call, result_name(lease.task_id, number), result)
             else:
                 self._scheduler.submitter.settle(call.number, (result,), "")
         if lease.journal.size_bytes == before_bytes:
             return False
         lease.quiet_ticks = lease.worker.failed_leases = 0
         return True
+
+    def _fetch(self, lease: Lease, call: Call, name: str, result: bytes) -> None:
+        assert lease.status is not None
+        self._scheduler.fetch(call, lease.worker, replace(lease.status, task_id=TaskId(name), data=result))
 
     def _estimate(self, name: str, took_us: int) -> None:
         """Update a function's moving average. It is at least 1, so that no call joins a full window."""
@@ -192,6 +210,10 @@ class Leases:
 
     def on_tick(self) -> None:
         """Close old, idle and unreachable leases, and repeat the requests that may have been lost."""
+        if self._borrower is not None and self._borrower.calls != self._borrowed_calls:
+            self._borrowed_calls = self._borrower.calls
+            if self.lent is not None:
+                self.lent.quiet_ticks = 0
         for lease in self.live.values():
             lease.age_ticks += 1
             lease.quiet_ticks += 1
@@ -211,6 +233,42 @@ class Leases:
             elif lease.quiet_ticks % READ_TICKS == 0:
                 self._ask_agent(lease)
 
+    # -- the loan of an idle lease (loans.py) -----------------------------------------------------------------------
+
+    def lend(self) -> None:
+        """Lend a lease on the submitter's host, unless one is lent or any has a call."""
+        while self._near and self._borrower is not None and not self.busy():
+            lease = next(iter(self._near.values()))
+            address = lease.worker.address
+            if address and not lease.closed and self._borrower.lend(lease.task_id, address, lease.content.modules_name):
+                self.lent = self._ready.pop(lease.task_id)
+            else:
+                del self._near[lease.task_id]
+
+    def recall(self) -> None:
+        """Take the lent lease back, now or after its running call."""
+        if self.lent and self._borrower and self._borrower.recall(has_ended=self.lent.task_id not in self.live):
+            self.on_returned(Returned())
+
+    def on_returned(self, returned: Returned) -> None:
+        """Use the lent lease again, and deal with the call that the borrower could not settle."""
+        lease, (call, result) = self.lent, returned
+        assert lease is not None
+        assert lease.status is not None
+        self.lent, is_live = None, lease.task_id in self.live
+        if call is not None and result[:1] == FILE:
+            self._fetch(lease, call, result_name(channel_name(lease.task_id), call.number), result)
+        elif call is not None:
+            lease.closed = True
+            if result == UNREAD:
+                self._scheduler.take_back([call])
+            elif is_live:
+                lease.unanswered = call
+            else:
+                self._scheduler.lose(call, lease.status)
+        if is_live:
+            self._classify(lease)
+
     # -- the start and the end of a lease's task ----------------------------------------------------------------------
 
     def on_running(self, lease: Lease, status: Status) -> None:
@@ -218,15 +276,23 @@ class Leases:
         if lease.status is None:
             lease.status, lease.age_ticks, lease.quiet_ticks = status, 0, 0
             self.imminent.pop(lease.task_id, None)
+            if self._borrower is not None and lease.worker.address and self._borrower.is_near(lease.worker.address):
+                self._near[lease.task_id] = lease
             self._classify(lease)
 
     def on_ended(self, lease: Lease, status: Status) -> None:
         """Forget a lease whose task has ended. If it has unfinished calls, read the rest of its journal."""
-        for table in (self.live, self.imminent, self._ready, self._abandoned):
+        for table in (self.live, self.imminent, self._ready, self._abandoned, self._near):
             table.pop(lease.task_id, None)
-        if status.state is not TaskState.FINISHED and not lease.journal.size_bytes:
+        if status.state is not TaskState.FINISHED and not (
+            lease.journal.size_bytes or lease.unanswered or lease is self.lent
+        ):
             lease.worker.failed_leases += 1
         lease.status, lease.quiet_ticks = status, 0
+        if lease is self.lent:
+            self.recall()
+        elif lease.unanswered is not None:
+            self._scheduler.lose(lease.unanswered, status)
         if lease.window and status.state in _STOPPED and status.container_id:
             self.ended[lease.task_id] = lease
             self._ask_agent(lease)

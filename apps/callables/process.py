@@ -11,6 +11,7 @@ import contextlib
 import multiprocessing.reduction
 import os
 import pickle
+import select
 import socket
 import sys
 import time
@@ -25,9 +26,9 @@ import msgspec
 
 from mesos_actor.actors.lane.frames import STARTED, Payload, entry_end
 from mesos_actor.apps.callables.files import call_path
+from mesos_actor.apps.callables.framing import framed, read_framed
 from mesos_actor.apps.callables.results import raised, returned, short_result
 from mesos_actor.apps.callables.wire import (
-    BATCH_HEADER_BYTES,
     BEGUN,
     BEGUN_LINE_BYTES,
     RELEASED,
@@ -35,11 +36,13 @@ from mesos_actor.apps.callables.wire import (
     CallData,
     WorkerSettings,
     begun_line,
+    channel_name,
     result_name,
 )
 
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
+_LOCAL_CALLS = msgspec.msgpack.Decoder(tuple[int, bytes, bytes])
 
 
 class Setup(msgspec.Struct, frozen=True):
@@ -120,11 +123,12 @@ def _serve_lease(task_id: str, setup: Setup, *descriptors: int) -> None:
     """Run a lease's calls until the worker ends it. `LeaseRunner` in lane_server.py describes the descriptors."""
     results, own_pid, pickled = f"{setup.sandbox}/{RESULTS}/", os.getpid(), b""
     with (
-        open(descriptors[0], "rb") as channel,
+        open(descriptors[0], "rb", buffering=0) as channel,
         open(descriptors[1], "rb", buffering=0) as permits,
         open(descriptors[2], "ab") as journal,
+        contextlib.closing(_LocalServer(results, channel_name(task_id), setup.settings)) as local,
     ):
-        for number, (function, arguments) in enumerate(_permitted_calls(channel, permits)):
+        for number, (function, arguments) in enumerate(_permitted_calls(channel.fileno(), permits, journal, local)):
             journal.write(STARTED)
             journal.flush()
             if os.getppid() != setup.worker_pid:
@@ -133,20 +137,84 @@ def _serve_lease(task_id: str, setup: Setup, *descriptors: int) -> None:
             pickled = _CALLS.decode(function).pickled if function else pickled
             result, _ = _outcome(pickled, arguments, results + result_name(task_id, number), setup.settings)
             _after_call(own_pid)
+            # Flushed with the next call's start, or at the end of the batch.
             journal.write(entry_end(result, (time.perf_counter_ns() - began_ns) // 1_000))
-            journal.flush()
 
 
-def _permitted_calls(channel: BinaryIO, permits: BinaryIO) -> Iterator[Payload]:
+def _permitted_calls(channel: int, permits: BinaryIO, journal: BinaryIO, local: _LocalServer) -> Iterator[Payload]:
     while True:
-        os.write(channel.fileno(), b".")
-        batch = channel.read(int.from_bytes(channel.read(BATCH_HEADER_BYTES)))
-        if not batch:
+        journal.flush()
+        os.write(channel, b".")
+        local.serve_until_readable(channel)
+        if not (batch := read_framed(channel)):
             return
         for place, call in enumerate(_BATCHES.decode(batch)):
             if place and not permits.read(1):
                 break
             yield call
+
+
+class _LocalServer:
+    """The process's end of the local channel (local_channel.py): the socket `name` in the directory `results`, which
+    only this user and root can open. If the socket cannot be made, the submitter uses the lane."""
+
+    def __init__(self, results: str, name: str, settings: WorkerSettings) -> None:
+        self._results = results
+        self._name = name
+        self._settings = settings
+        self._own_pid = os.getpid()
+        self._poll = select.poll()
+        self._listener: socket.socket | None = None
+        self._connection: socket.socket | None = None
+        with contextlib.suppress(OSError), contextlib.ExitStack() as opened, contextlib.ExitStack() as on_error:
+            directory = os.open(results, os.O_PATH | os.O_DIRECTORY)
+            opened.callback(os.close, directory)
+            listener = on_error.enter_context(socket.socket(socket.AF_UNIX))
+            listener.bind(f"/proc/self/fd/{directory}/{name}")  # the full path may be too long
+            os.chmod(name, 0o600, dir_fd=directory)
+            listener.listen(1)
+            listener.setblocking(False)
+            self._poll.register(listener, select.POLLIN)
+            self._listener = listener
+            on_error.pop_all()
+
+    def serve_until_readable(self, channel: int) -> None:
+        """Run the submitter's calls until the worker writes to `channel`, or closes it."""
+        self._poll.register(channel, select.POLLIN)
+        while channel not in (ready := dict(self._poll.poll())):
+            try:
+                if self._connection is not None and self._connection.fileno() in ready:
+                    self._run(self._connection)
+                elif self._listener is not None:
+                    self._hang_up()
+                    self._connection = self._listener.accept()[0]
+                    self._connection.setblocking(True)  # an earlier call may have set a default timeout for sockets
+                    self._poll.register(self._connection, select.POLLIN)
+            except OSError:  # the submitter has gone, or no descriptor is left; it sees the end of the connection
+                self.close()
+
+    def _run(self, connection: socket.socket) -> None:
+        if not (message := read_framed(connection.fileno())):
+            self._hang_up()
+            return
+        number, function, arguments = _LOCAL_CALLS.decode(message)
+        path = self._results + result_name(self._name, number)
+        result, _ = _outcome(_CALLS.decode(function).pickled, arguments, path, self._settings)
+        _after_call(self._own_pid)
+        connection.sendall(framed(result), socket.MSG_NOSIGNAL)
+
+    def _hang_up(self) -> None:
+        if self._connection is not None:
+            self._poll.unregister(self._connection)
+            self._connection.close()
+            self._connection = None
+
+    def close(self) -> None:
+        self._hang_up()
+        if self._listener is not None:
+            self._poll.unregister(self._listener)
+            self._listener.close()
+            self._listener = None
 
 
 def _calls(connection: Connection) -> Iterator[tuple[str, bytes]]:

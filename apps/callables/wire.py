@@ -24,15 +24,13 @@ RETIRE = b"Q"
 """The message that makes an idle worker exit."""
 RELEASED = b"L"
 """The result of a lease's task whose process lives on."""
-BATCH_HEADER_BYTES = 4
-"""Size of the length that precedes each batch for a lease's process. Length 0 ends the lease."""
 
 BEGUN = "begun"
 """The file in a worker's sandbox that names, in a line for each slot, the call that began last. The last line is
 the boot id of the host."""
 BEGUN_LINE_BYTES = 64
 RESULTS = "results"
-"""Directory of large results and of the leases' journals in the sandbox."""
+"""Directory of large results and of the leases' journals and sockets in the sandbox."""
 CALLS = "calls"
 """Directory of large calls in the sandbox."""
 MODULES = "modules"
@@ -127,3 +125,8 @@ def begun_line(task_id: str) -> bytes:
 def result_name(task_id: str, number: int) -> str:
     """Return the file name for a large result of the call `number` of a lease."""
     return f"{task_id}.{number}"
+
+
+def channel_name(task_id: str) -> str:
+    """Return the file name of a lease's local channel. It also stands for the lease in the names of large results."""
+    return f"{task_id}.local"

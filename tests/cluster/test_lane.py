@@ -6,12 +6,14 @@ import os
 import signal
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
+import psutil
 import pytest
 
-from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
+from mesos_actor.apps.callables.executor import CallFuture, ClusterExecutor, WorkerLost
 from mesos_actor.apps.callables.leases import LEASE
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.transport.lane import LaneDialer
@@ -71,6 +73,37 @@ def test_calls_are_independent_and_may_be_large(pool: ClusterExecutor) -> None:
     assert [len(data) for data in pool.map(bytes, map(bytes, sizes))] == sizes
     assert [len(data) for data in pool.map(bytes, sizes)] == sizes
     assert len(pool.submit(os.listdir, "/proc/self/task").result(PATIENCE_S)) == 1
+
+
+def submit_locally(pool: ClusterExecutor, function: Callable[..., Any], *args: Any) -> CallFuture[Any]:
+    """Submit a call at a moment when it can take the local channel."""
+    channel = pool._calls.channel
+    while True:
+        until(lambda: pool.submit(abs, 0).result(PATIENCE_S) == 0 and channel._takes_calls, "a loan", PATIENCE_S)
+        before, future = channel.calls, pool.submit(function, *args)
+        if channel.calls > before:
+            return future
+        future.exception(PATIENCE_S)  # the lease has just expired
+
+
+def test_the_local_channel_carries_results_errors_and_losses(pool: ClusterExecutor) -> None:
+    sizes = [1, 400_000, 2_000_000]
+    submit_locally(pool, socket.setdefaulttimeout, 0).result(PATIENCE_S)
+
+    assert [len(submit_locally(pool, bytes, size).result(PATIENCE_S)) for size in sizes] == sizes
+    assert isinstance(submit_locally(pool, int, "x").exception(PATIENCE_S), ValueError)
+    with pytest.raises(WorkerLost, match="exited with status 3"):
+        submit_locally(pool, os._exit, 3).result(PATIENCE_S)
+
+
+def test_a_local_call_that_was_not_read_runs_in_another_process(pool: ClusterExecutor) -> None:
+    pid = submit_locally(pool, os.getpid).result(PATIENCE_S)
+    os.kill(pid, signal.SIGSTOP)
+    until(lambda: psutil.Process(pid).status() == psutil.STATUS_STOPPED, "the process has stopped", PATIENCE_S)
+    call = pool.submit(os.getpid)
+    os.kill(pid, signal.SIGKILL)
+
+    assert call.result(PATIENCE_S) != pid
 
 
 def test_a_cut_link_loses_nothing(pool: ClusterExecutor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

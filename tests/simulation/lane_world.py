@@ -1,7 +1,8 @@
 """`ClusterExecutor`'s scheduler and the lane in a simulated cluster, with the invariants of calls.
 
-Real: masters, agents, drivers, the scheduler, and both sides of the lane's protocol. Models: the worker's process, and
-the direct links, which lose, repeat and reorder frames. A call is `(number, microseconds, result size)`.
+Real: masters, agents, drivers, the scheduler, and both sides of the lane's protocol. Models: the worker's process, the
+local channel, and the direct links, which lose, repeat and reorder frames.
+A call is `(number, microseconds, result size)`.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from mesos_actor.actors.lane.receiver import OVERDUE_S, Receiver
 from mesos_actor.apps.callables import wire
 from mesos_actor.apps.callables.content import CallContent, Content
 from mesos_actor.apps.callables.framework import CallableFramework, Submitted
+from mesos_actor.apps.callables.loans import UNREAD, Returned
+from mesos_actor.apps.callables.state import Call
 from mesos_actor.protocol.ids import ExecutorId, TaskId
 from mesos_actor.protocol.messages.scheduler import Posted
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Task
@@ -37,7 +40,10 @@ MAX_WORKERS_MADE = 500
 class LaneWorld:
     """A cluster with one submitter. Also the scheduler's `Submitter` and `Dialer`."""
 
-    def __init__(self, seed: int = 0, agents: int = 2, retries: int = 0, plan: Plan | None = None) -> None:
+    def __init__(
+        self, seed: int = 0, agents: int = 2, retries: int = 0, plan: Plan | None = None, near: bool = False
+    ) -> None:
+        """`near`: the submitter reaches all workers by the local channel."""
         self.sim = cluster(agents, seed, plan, "cpus:1;mem:1024")
         self.rng = random.Random(seed)
         self.loss = 0.0
@@ -55,7 +61,10 @@ class LaneWorld:
         self._links: dict[str, Callable[[bytes], None]] = {}
         for number in range(MAX_WORKERS_MADE):
             self.sim.add_executor(f"calls-{number}", partial(SimWorker, self))
-        self.framework = CallableFramework(PATTERN, Resources.of(cpus=1), 1, retries, self, dialer=self)
+        self.channel = SimChannel(self, near)
+        self.framework = CallableFramework(
+            PATTERN, Resources.of(cpus=1), 1, retries, self, dialer=self, borrower=self.channel
+        )
         self.host = self.sim.add_framework(self.framework).host
 
     def submit(self, count: int, took_us: int = 100, result_bytes: int = 0, function: bytes = b"f") -> range:
@@ -63,7 +72,9 @@ class LaneWorld:
         self.submitted += count
         shared = CallContent(Content([function]))
         for number in numbers:
-            self.framework.post(Submitted(number, shared.with_arguments(encode((number, took_us, result_bytes)))))
+            content = shared.with_arguments(encode((number, took_us, result_bytes)))
+            if number != len(self.errors) or not self.channel.send(Call(number, content)):
+                self.framework.post(Submitted(number, content))
         wake(self.host, "framework", self.framework)
         return numbers
 
@@ -127,6 +138,68 @@ class LaneWorld:
         lost, repeated, late = (self.rng.random() < self.loss for _ in range(3))
         for _ in range(0 if lost else 1 + repeated):
             self.sim.world.schedule.after(self.rng.randrange(200, 30_000) if late else 200, arrive, frame)
+
+
+class SimChannel:
+    """The `Borrower`. Like the kernel, it tells whether a process that has ended had read its call."""
+
+    def __init__(self, world: LaneWorld, near: bool) -> None:
+        self.calls = 0
+        self.runner: SimRunner | None = None
+        self._world = world
+        self._near = near
+        self._takes_calls = self._returned = False
+        self._call: Call | None = None
+
+    def is_near(self, address: wire.LaneAddress) -> bool:
+        return self._near
+
+    def lend(self, task_id: str, address: wire.LaneAddress, modules_name: str) -> bool:
+        runners = (worker.leases.get(task_id) for worker in self._world.workers.values())
+        self.runner = next((runner for runner in runners if runner and runner.is_alive), None)
+        self._takes_calls, self._returned = self.runner is not None, False
+        return self._takes_calls
+
+    def recall(self, has_ended: bool) -> bool:
+        self._takes_calls = False
+        if has_ended and self._call is not None:
+            self._world.sim.world.schedule.after(10, self._answer, self._call, wire.ENDED)
+        return self._call is None and not self._returned
+
+    def send(self, call: Call) -> bool:
+        if not self._takes_calls or self.runner is None or not self.runner.is_alive:
+            return False
+        self._call, self._world.task_ids[call.number] = call, self.runner.task_id
+        self.calls += 1
+        self._world.sim.world.schedule.after(100, self._read, self.runner, call)
+        return True
+
+    def _read(self, runner: SimRunner, call: Call) -> None:
+        if not runner.is_alive:
+            self._answer(call, UNREAD)
+            return
+        result, took_us = self._world.start(call.content.arguments)
+        runner.has_local_call = True
+        self._watch(runner, call, result, took_us)
+
+    def _watch(self, runner: SimRunner, call: Call, result: bytes, left_us: int) -> None:
+        if left_us and runner.is_alive:
+            step_us = min(left_us, 100_000)
+            self._world.sim.world.schedule.after(step_us, self._watch, runner, call, result, left_us - step_us)
+        else:
+            self._answer(call, result if runner.is_alive else wire.ENDED)
+            runner.end_local_call()
+
+    def _answer(self, call: Call, result: bytes) -> None:
+        if call is not self._call:
+            return
+        self._call, world, settles = None, self._world, result[:1] == wire.VALUE
+        if settles:
+            world.settle(call.number, (result,), "")
+        if not (settles and self._takes_calls):
+            self._takes_calls, self._returned = False, True
+            world.framework.post(Returned() if settles else Returned(call, result))
+            wake(world.host, "framework", world.framework)
 
 
 def wake(host: Host, mailbox: str, author: Callbacks) -> None:
@@ -217,13 +290,26 @@ class SimRunner:
     def __init__(self, worker: SimWorker, task_id: str) -> None:
         self.receiver = Receiver(task_id, self)
         self._worker = worker
-        self._task_id = task_id
+        self.task_id = task_id
         self._path = f"{wire.RESULTS}/{task_id}"
         self._batch: deque[Payload] = deque()
         self._finishing = False
+        self.has_local_call = False
         worker.files[self._path] = b""
 
+    @property
+    def is_alive(self) -> bool:
+        return self._worker.host.up and not self._worker._over and self.task_id in self._worker.leases
+
+    def end_local_call(self) -> None:
+        self.has_local_call = False
+        if self._finishing:
+            self.finish()
+
     def run(self, calls: list[Payload]) -> None:
+        """Invariant: no batch waits behind a local call, because the worker could not return its first call."""
+        if self.has_local_call:
+            raise InvariantViolation(f"{self.task_id} got a batch while it was lent")
         batch = self._batch = deque(calls)
         self._after(round(OVERDUE_S * 1e6), lambda: self._worker.send(self.receiver.on_overdue()) if batch else None)
         self._after(10, self._next)
@@ -236,11 +322,14 @@ class SimRunner:
 
     def finish(self) -> None:
         self._finishing = True
-        if not self._batch:
-            self._after(10, partial(self._worker.end, self._task_id, TaskState.FINISHED, wire.RELEASED))
+        self._after(10, self._end_if_idle)
+
+    def _end_if_idle(self) -> None:
+        if not (self._batch or self.has_local_call):
+            self._worker.end(self.task_id, TaskState.FINISHED, wire.RELEASED)
 
     def _after(self, delay_us: int, action: Callable[[], None]) -> None:
-        self._worker.after(delay_us, lambda: action() if self._task_id in self._worker.leases else None)
+        self._worker.after(delay_us, lambda: action() if self.task_id in self._worker.leases else None)
 
     def _next(self) -> None:
         if self._batch:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -10,8 +11,11 @@ import pytest
 from mesos_actor.actors.lane.frames import PIECE_BYTES, JournalReader
 from mesos_actor.actors.lane.receiver import Receiver
 from mesos_actor.actors.lane.sender import Sender
+from mesos_actor.apps.callables import leases as leases_module
 from mesos_actor.apps.callables.framework import UNREACHABLE_WAIT_S, Closing
 from mesos_actor.apps.callables.leases import LEASE, Leases
+from mesos_actor.apps.callables.loans import Returned
+from mesos_actor.apps.callables.wire import ENDED
 from mesos_actor.testing import Chances, SeededPlan
 from tests.simulation.lane_world import LaneWorld, SimWorker, wake
 
@@ -205,6 +209,15 @@ def test_calls_do_not_wait_behind_a_long_call() -> None:
     assert all(number in world.errors for number in short)
 
 
+def test_a_busy_lease_has_its_next_batch_before_it_needs_it() -> None:
+    world = warm(agents=1)
+    world.submit(30, took_us=2_000)
+    world.finish()
+    world.submit(100, took_us=2_000)
+
+    world.finish(within_s=100 * 0.002 + 0.001)  # one round trip of 0.4 ms, not one for each batch
+
+
 def test_termination_cancels_the_calls_that_were_sent_ahead_and_retries_none() -> None:
     world = warm(agents=1, retries=1)
     first, *others = world.submit(10, took_us=60 * SECOND_US)
@@ -246,11 +259,64 @@ def test_workers_shrink_and_grow_with_the_queue() -> None:
     world.finish(within_s=11)
 
 
-@pytest.mark.parametrize("seed", range(2))
+def test_single_calls_on_the_submitters_host_bypass_the_lane_and_keep_their_lease() -> None:
+    world = warm(agents=1, near=True)
+    world.loss, first = 1, world.submitted
+    for _ in range(12):
+        world.submit(1)
+        world.sim.run(0.1)
+        assert len(world.errors) == world.submitted
+
+    assert len({world.task_ids[number] for number in range(first, world.submitted)}) == 1
+    world.sim.run(4)
+    assert not world.framework.tasks
+
+
+def test_calls_do_not_wait_behind_a_long_local_call() -> None:
+    world = warm(near=True)
+    world.submit(1, took_us=60 * SECOND_US)
+    world.sim.run(0.001)
+    short = world.submit(100)
+    world.sim.run(0.2)
+
+    assert world.channel.calls == 1 and all(number in world.errors for number in short)
+    world.finish(within_s=61)
+
+
+@pytest.mark.parametrize(("after_s", "is_lost"), [(0.00005, False), (0.001, True)])
+@pytest.mark.parametrize("fault", ["worker", "host"])
+def test_a_local_call_is_lost_only_if_its_process_has_read_it(after_s: float, is_lost: bool, fault: str) -> None:
+    world = warm(agents=1, near=True)
+    (number,) = world.submit(1, took_us=SECOND_US)
+    world.sim.run(after_s)
+    worker = world.workers["calls-0"]
+    (worker.host.crash if fault == "worker" else worker.lose_power)()
+    world.finish()
+
+    assert (world.lost(), world.starts[number], world.channel.calls) == ([number] * is_lost, 1, 1)
+
+
+@pytest.mark.parametrize("grace_s", [None, 0.1])
+def test_closing_waits_for_a_local_call_or_terminates_it(grace_s: float | None) -> None:
+    world = warm(agents=1, retries=1, near=True)
+    (number,) = world.submit(1, took_us=5 * SECOND_US)
+    world.framework.post(Closing(drop=True, grace_s=grace_s))
+    wake(world.host, "framework", world.framework)
+    world.sim.until(lambda: world.framework._over)
+
+    assert world.errors[number] == ("" if grace_s is None else "the workers were terminated")
+
+
+@pytest.mark.parametrize("seed", range(3))
 def test_random_faults_break_no_invariant(seed: int) -> None:
-    world = LaneWorld(seed, 3, seed % 2, SeededPlan(seed, Chances(drop=0.005, delay_max_us=20_000, disk_death=0)))
+    plan = SeededPlan(seed, Chances(drop=0.005, delay_max_us=20_000, disk_death=0))
+    world = LaneWorld(seed, 3, seed % 2, plan, near=seed >= 2)
     sim, rng = world.sim, world.rng
     for _ in range(20):
+        if seed >= 2:  # so that the next call finds a lent lease
+            world.loss = 0
+            world.submit(3)
+            world.finish(within_s=1_500)
         world.loss = rng.choice((0, 0, 0.1, 0.3, 1))
         world.submit(rng.randrange(3), took_us=rng.choice((100, 100, 80_000, SECOND_US)))
         world.submit(rng.randrange(60))
@@ -273,15 +339,30 @@ def test_random_faults_break_no_invariant(seed: int) -> None:
     world.finish(within_s=1_500)
     sim.check()
     assert any(task_id.startswith(LEASE) for task_id in world.task_ids.values())
+    assert bool(world.channel.calls) == (seed >= 2)
 
 
-PLANTED = {
+PLANTED: dict[str, tuple[object, str, object, Callable[[], None], str]] = {
+    "a lent lease is taken back during its call": (
+        Leases,
+        "recall",
+        lambda leases: leases.lent and leases.on_returned(Returned()),
+        test_calls_do_not_wait_behind_a_long_local_call,
+        "while it was lent",
+    ),
+    "every unanswered local call counts as unread": (
+        leases_module,
+        "UNREAD",
+        ENDED,
+        partial(test_a_local_call_is_lost_only_if_its_process_has_read_it, 0.001, True, "worker"),
+        "too often",
+    ),
     "repeated calls are accepted": (
         Receiver,
         "_new_calls",
         lambda _, request: request.calls,
         test_a_bad_link_loses_nothing,
-        "too often",
+        "too often|result of another call",
     ),
     "the start of a call is overlooked": (
         JournalReader,

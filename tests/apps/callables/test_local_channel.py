@@ -1,0 +1,111 @@
+"""The submitter's end of the local channel, on real sockets. The test plays the lease's process."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import queue
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.apps.callables.content import CallContent, Content
+from mesos_actor.apps.callables.framing import framed, read_framed
+from mesos_actor.apps.callables.loans import UNREAD, Returned
+from mesos_actor.apps.callables.local_channel import MAX_LOCAL_CALL_BYTES, LocalChannel
+from mesos_actor.apps.callables.wire import ENDED, LaneAddress, channel_name
+from mesos_actor.isolation.launcher.process_tree import boot_id
+
+CALL = CallContent(Content([b"call"]))
+PATIENCE_S = 60
+
+
+class Loan:
+    """A channel that has borrowed `lease`. `told` gets what it posts, and the calls that it settles."""
+
+    def __init__(self, results: Path) -> None:
+        self.told: queue.SimpleQueue[Returned | tuple[int, bytes]] = queue.SimpleQueue()
+        self.channel = LocalChannel(self.told.put, lambda number, result, _: self.told.put((number, result[0])))
+        found = results.stat()
+        self.address = LaneAddress("", "", boot_id(), os.fsencode(results), (found.st_dev, found.st_ino))
+        self.listener = socket.socket(socket.AF_UNIX)
+        with contextlib.chdir(results):
+            self.listener.bind(channel_name("lease"))
+        self.listener.listen()
+        assert self.channel.lend("lease", self.address, "")
+        self.process = self.listener.accept()[0]
+
+    def next(self) -> tuple[int | None, bytes]:
+        number, result = self.told.get(timeout=PATIENCE_S)
+        return number if number is None or isinstance(number, int) else number.number, result
+
+
+@pytest.fixture
+def loan(tmp_path: Path) -> Iterator[Loan]:
+    made = Loan(tmp_path)
+    with made.listener, made.process, contextlib.closing(made.channel):
+        yield made
+    assert made.told.empty()
+
+
+def test_a_short_result_is_settled_without_the_scheduler(loan: Loan) -> None:
+    for number in range(2):
+        assert (loan.channel.send(number, CALL), loan.channel.send(9, CALL)) == ("lease", "")
+        loan.process.sendall(framed(b"V" + read_framed(loan.process.fileno())[-1:]))
+        assert loan.next()[0] == number
+
+    assert loan.channel.recall(has_ended=False) and not loan.channel.send(9, CALL)
+
+
+def test_a_recalled_lease_is_returned_after_its_call(loan: Loan) -> None:
+    loan.channel.send(7, CALL)
+    assert not loan.channel.recall(has_ended=False)
+    loan.process.sendall(framed(b"V"))
+
+    assert [loan.next(), loan.next()] == [(None, b""), (7, b"V")]
+    assert not loan.channel.recall(has_ended=False), "the scheduler would take it back twice"
+
+
+@pytest.mark.parametrize(
+    ("read_bytes", "answer", "result"),
+    [(0, b"", UNREAD), (5, b"", UNREAD), (99, b"", ENDED), (99, b"\0\0\0\2V", ENDED)],
+)
+def test_the_end_of_the_process_tells_whether_it_may_have_started_the_call(
+    loan: Loan, read_bytes: int, answer: bytes, result: bytes
+) -> None:
+    loan.channel.send(7, CALL)
+    os.read(loan.process.fileno(), read_bytes)
+    loan.process.sendall(answer)
+    loan.process.close()
+
+    assert loan.next() == (7, result)
+    assert not loan.channel.send(8, CALL)
+
+
+def test_an_ended_lease_is_not_waited_for_while_a_child_keeps_its_socket(loan: Loan) -> None:
+    loan.channel.send(7, CALL)
+    loan.channel.recall(has_ended=True)
+
+    assert loan.next() == (7, ENDED)
+
+
+def test_other_calls_are_left_to_the_scheduler(loan: Loan) -> None:
+    assert not loan.channel.send(0, CallContent(Content([bytes(MAX_LOCAL_CALL_BYTES + 1)])))
+    assert not loan.channel.send(0, CallContent(Content([b"call"]), name="other modules"))
+    loan.process.close()
+    assert not loan.channel.send(0, CALL)
+
+
+@pytest.mark.parametrize("fault", ["another host", "another directory", "no socket", "a symlink"])
+def test_only_the_workers_own_socket_is_used(loan: Loan, tmp_path: Path, fault: str) -> None:
+    address, path = loan.address, tmp_path / channel_name("next")
+    if fault == "a symlink":
+        path.symlink_to(channel_name("lease"))
+    elif fault != "no socket":
+        (tmp_path / channel_name("lease")).rename(path)
+        address = replace(address, boot_id="x") if fault == "another host" else replace(address, results_inode=(0, 0))
+
+    assert not loan.channel.lend("next", address, "")

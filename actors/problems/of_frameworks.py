@@ -9,6 +9,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.membership.agent_conditions import lasting
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.actors.problems.problem import Problem, Severity, command, counted, sentence
+from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.progress import Fault, FaultKind, Progress
 
 AWAY_GRACE_US = 5 * SECOND_US
@@ -79,7 +80,8 @@ def _of_fault(
             title, text = f"{name} keeps failing", f"{ready}. {_last_end(framework, fault.task_id)}".strip()
             remedy, line = "Read the output of the last attempt. The next attempt comes by itself.", logs
         case "unready":
-            title, text = ready, f"{fault.task_id} runs but is not ready. {sentence(fault.text)}"
+            cause = _failed_check(framework, fault.task_id) or fault.text
+            title, text = ready, f"{fault.task_id} runs but is not ready. {sentence(cause)}"
             remedy, line = "Read its output, and check what its checks depend on.", logs
         case "given-up":
             title, text = ready, sentence(fault.text)
@@ -105,6 +107,12 @@ def _needs(progress: Progress) -> str:
         return "this size"
     first = progress.pending[0]
     return str(first.resources) + (f" with {', '.join(first.constraints)}" if first.constraints else "")
+
+
+def _failed_check(framework: FrameworkEntry, task_id: str) -> str:
+    """The agent's report of the failed check. A scheduler that was restarted since then does not have it."""
+    task = framework.tasks.get(TaskId(task_id))
+    return task.history[-1][3][:300] if task is not None and task.healthy is False else ""
 
 
 def _last_end(framework: FrameworkEntry, task_id: str) -> str:

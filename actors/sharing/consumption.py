@@ -10,6 +10,7 @@ from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
+from mesos_actor.protocol.resources.text import scalar_text
 from mesos_actor.protocol.validation.quotas import lineage
 
 Holding = tuple[str, Resources]
@@ -63,6 +64,18 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
         parts = {"guarantees": quota.guarantees, "limits": quota.limits}
         parts |= {"consumed": in_use[role], "offered": offered[role]}
         yield role, ({"role": role} | {key: _numbers(part) for key, part in parts.items()}).copy, 1
+
+
+def limit_in_the_way(cluster: ClusterState, roles: Iterable[str], wanted: Iterable[Resources]) -> str:
+    """Describe a limit of `roles`, or of the roles above them, that leaves no room for one of the tasks in `wanted`.
+    Empty if there is none."""
+    quotas = {name: cluster.quotas[Role(name)] for role in roles for name in lineage(role) if name in cluster.quotas}
+    needs = [(name, milli) for task in wanted for name, milli in task.scalars().items() if milli]
+    for role, in_use in consumed(cluster, quotas).items() if quotas and needs else ():
+        for name, milli in needs:
+            if (limit := quotas[role].limits.get(name)) is not None and in_use[name] + milli > limit:
+                return f"role '{role}' consumes {name}:{scalar_text(in_use[name])} of its limit of {scalar_text(limit)}"
+    return ""
 
 
 def _numbers(amounts_milli: Mapping[str, int]) -> dict[str, int | float]:

@@ -210,7 +210,7 @@ def why(
     if not rows and (named := framework_id_of((masters, key_dir, insecure, timeout), subject)) != subject:
         rows = ask(masters, key_dir, insecure, timeout, "why", _match(framework_id=named))
     if not rows:
-        fail(f"there is no task and no framework {subject!r}; see: mesos-actor tasks, mesos-actor frameworks")
+        fail(f"there is no task, framework or host {subject!r}; see: mesos-actor tasks, frameworks or agents")
     if as_json:
         print_rows(rows, REFUSALS, True, "")
         return

@@ -91,9 +91,7 @@ def test_each_question_is_answered_within_the_terminal(
             words["HOST"] = "h2" if "broken" in question else "h1"
             text = "".join(printed(*(words.get(word, word) for word in command.split())) for command in commands)
             assert max(map(len, text.splitlines())) <= columns, text
-            assert [one for one in ANSWERS[question] if not re.search(one, " ".join(text.split()))] == [], (
-                question,
-                text,
-            )
+            missing = [one for one in ANSWERS[question] if not re.search(one, " ".join(text.split()))]
+            assert not missing, f"{question}\n{text}"
         for command in ("why h1", "registry show", "service list"):
             assert max(map(len, printed(*command.split()).splitlines())) <= columns, command

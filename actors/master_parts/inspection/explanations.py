@@ -26,7 +26,7 @@ from mesos_actor.actors.master_parts.membership.agent_conditions import obstacle
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
 from mesos_actor.actors.problems import listing
 from mesos_actor.actors.reservations import listings
-from mesos_actor.actors.sharing.consumption import quota_rows
+from mesos_actor.actors.sharing.consumption import limit_in_the_way, quota_rows
 from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.access import AuditLine
@@ -196,7 +196,11 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
             )
         return
     events = _recent(view, framework_id=framework.framework_id)
-    yield {"kind": "framework", "text": _standing(view, framework), **framework_row(view, framework), "events": events}
+    # The allocator names one reason for each agent, so a busy or offered agent would hide the limit.
+    waiting = (one.resources for one in framework.progress.pending) if framework.progress else ()
+    limit = limit_in_the_way(view.cluster, framework.info.roles, waiting)
+    standing = {"kind": "framework", "text": _standing(view, framework), "events": events}
+    yield standing | framework_row(view, framework) | ({"limit": limit} if limit else {})
     detailed = 0
     for refusal in view.allocator.explain(framework.framework_id, view.now_us):
         row = {"kind": "agent", "hostname": "", **asdict(refusal)}

@@ -57,7 +57,7 @@ def _missing(frameworks: Sequence[Row]) -> list[str]:
 
 def summary_lines(status: Row, style: Style) -> Iterator[str]:
     """Yield the lines for the row of the query `status`."""
-    modes = f" ({_counts(status['agent_modes'])})" if status.get("agent_modes") else ""
+    modes = f"; {_counts(status['agent_modes'])}" if status.get("agent_modes") else ""
     fields = [
         ("leader", f"{status['leader'].removeprefix('tcp://').removesuffix('/master')}, term {status['term']}"),
         ("cluster", status["cluster_id"]),

@@ -77,7 +77,8 @@ def _task_state(row: Row) -> str:
 
 
 def _task_reason(row: Row) -> str:
-    return "" if row["state"] == "FINISHED" else str(row.get("message") or row.get("reason", ""))
+    is_well = row["state"] == "FINISHED" or row.get("healthy")
+    return "" if is_well else str(row.get("message") or row.get("reason", ""))
 
 
 AGENTS = (

@@ -25,7 +25,7 @@ def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[st
     refusals = [row for row in rows if row["kind"] == "agent"]
     # A scheduler suppresses offers while it has nothing to launch. Then the hosts are not the cause of anything.
     is_content = bool(refusals) and all(row["reason"] == "suppressed" for row in refusals)
-    quota = next((row["text"] for row in refusals if row["reason"] == "quota"), "")
+    quota = first.get("limit") or next((row["text"] for row in refusals if row["reason"] == "quota"), "")
     for row in rows:
         for text in _sentences(row, is_content, quota):
             indent = " " * (len(text) - len(text.lstrip(" ")))

@@ -12,19 +12,20 @@ import pytest
 from mesos_actor.actors.actor import Context, Send
 from mesos_actor.actors.problems.problem import command
 from mesos_actor.apps.cli.views.problems import problem_lines
-from mesos_actor.protocol.ids import Address, Node, OperationId
+from mesos_actor.protocol.ids import Address, Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.job_cluster import instruct, submit
+from tests.actors.job_cluster import ask, instruct, submit
 
 WEB = {"name": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
 
 
-def rows(sim: SimCluster, what: str) -> list[Any]:
+def rows(sim: SimCluster, what: str, **match: str) -> list[Any]:
     leader = sim.leading_host()
     assert leader is not None
     ctx = Context("master", Node("tcp://m:1"), leader.host.clock_us(), random.Random(0))
-    sim.leader.led.operators.on_query(ctx, Address("peer:x/client"), Query(OperationId("q"), what))
+    sim.leader.led.operators.on_query(ctx, Address("peer:x/client"), Query(OperationId("q"), what, match))
     (sent,) = ctx.effects
     assert isinstance(sent, Send) and isinstance(sent.message, QueryResult)
     return [json.loads(row) for row in sent.message.rows]
@@ -130,3 +131,30 @@ def test_a_masters_full_disk_is_a_problem_until_there_is_space(masters: int, sev
     leader.host.fill_disk(False)
     sim.run(10)
     assert titles(sim) == []
+
+
+def test_an_unready_copy_keeps_its_reason_through_a_change_of_leader() -> None:
+    sim = cluster(agents=1, masters=3)
+    sim.agents[0].probes = lambda _: False
+    submit(sim, "service", WEB | {"instances": 1, "readiness_check": {"command": ["true"]}})
+    sim.run(40)
+    (before,) = rows(sim, "problems")
+    leader = sim.leading_host()
+    assert leader is not None
+    leader.host.crash()
+    sim.run(60)
+
+    assert before["text"].startswith("web.0.1 runs but is not ready. Readiness check failed")
+    assert [row["text"] for row in rows(sim, "problems") if row["kind"] == "service-unready"] == [before["text"]]
+
+
+def test_why_names_a_limit_even_if_the_hosts_are_full_too() -> None:
+    sim = cluster(agents=1)
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("eng"), limits={"cpus": 4_000}),)), "cluster")
+    web = submit(sim, "service", WEB | {"cpus": 3, "role": "eng/web"})
+    sim.run(5)
+    framework, host = rows(sim, "why", framework_id=web)
+    assert (framework["limit"], host["reason"]) == ("role 'eng' consumes cpus:3 of its limit of 4", "too-small")
+
+    ask(sim, UpdateQuotas(OperationId("r"), (Quota(Role("eng"), limits={"cpus": 6_000}),)), "cluster")
+    assert "limit" not in rows(sim, "why", framework_id=web)[0]

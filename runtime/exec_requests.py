@@ -26,11 +26,33 @@ async def send_signal(client: Client, task_id: str, framework_id: str, number: i
 
 
 async def running_task(client: Client, task_id: str, framework_id: str) -> Row:
-    """Return the task's row. Raises NotFound if the task does not run."""
-    task = await find_task(client, task_id, framework_id)
+    """Return the task's row. `task_id` may also be a service's copy, such as `web.0`.
+
+    Raises NotFound if the task does not run, and InvalidInput if several tasks have that name.
+    """
+    try:
+        task = await find_task(client, task_id, framework_id)
+    except NotFound:
+        if not (attempts := await _running_attempts(client, task_id, framework_id)):
+            raise
+        if len(attempts) > 1:  # during an update, or in the services of two teams
+            names = ", ".join(f"{row['task_id']} of {row['framework_id']}" for row in attempts)
+            raise InvalidInput(f"{task_id!r} has several running tasks; give the id of one: {names}") from None
+        (task,) = attempts
     if task["state"] in TERMINAL or not task["agent_address"] or not task["container_id"]:
         raise NotFound(f"task {task_id!r} is {task['state']}; this command needs a running task")
     return task
+
+
+async def _running_attempts(client: Client, copy: str, framework_id: str) -> list[Row]:
+    """The running tasks `SERVICE.INDEX.ATTEMPT` of the copy `SERVICE.INDEX`."""
+    service, _, index = copy.rpartition(".")
+    found: list[Row] = []
+    for framework in await client.query("frameworks", {"name": service}) if service and index.isdigit() else ():
+        if framework.get("job", {}).get("kind") == "service" and framework_id in ("", framework["framework_id"]):
+            rows = await client.query("tasks", {"framework_id": framework["framework_id"], "state": "RUNNING"})
+            found += (row for row in rows if row["task_id"].removeprefix(f"{copy}.").isdigit())
+    return found
 
 
 def result_of(answer: Message | None) -> ExecResult | None:

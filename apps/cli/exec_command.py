@@ -8,7 +8,7 @@ import typer
 
 from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout
 
-TaskName = Annotated[str, typer.Argument(help="The task's id.")]
+TaskName = Annotated[str, typer.Argument(help="The task's id, or a copy of a service (web.0).")]
 OfFramework = Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")]
 
 

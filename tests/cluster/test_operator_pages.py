@@ -6,9 +6,11 @@ import re
 import shlex
 import shutil
 from pathlib import Path
+from typing import Any
 from urllib.request import urlopen
 
 import pytest
+import typer
 
 from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import until
@@ -49,6 +51,24 @@ def commands_of(page: Path) -> list[str]:
     return list(dict.fromkeys(lines))
 
 
+def test_the_commands_of_the_other_guides_have_the_options_that_they_are_given() -> None:
+    top = typer.main.get_command(app.application())
+    pages = sorted(
+        {DOCS.parent / "README.md", *DOCS.rglob("*.md")} - {*PAGES, DOCS / "contributing.md", DOCS / "design.md"}
+    )
+    commands = [command for page in pages for command in commands_of(page)]
+    assert len(commands) > 150
+
+    for line in commands:
+        words = line.partition(" -- ")[0].partition(" | ")[0].split()
+        command: Any = top
+        while words and words[0][0].islower() and hasattr(command, "commands"):
+            assert words[0] in command.commands, line
+            command = command.commands[words.pop(0)]
+        known = {"--help", *(name for one in command.params for name in (*one.opts, *one.secondary_opts))}
+        assert {word for word in words if re.fullmatch(r"--[a-z-]+", word)} <= known, line
+
+
 def test_every_command_succeeds(
     tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -67,6 +87,7 @@ def test_every_command_succeeds(
 
     web = 'name = "web"\nshell = "exec sleep 999"\ncpus = 0.1\n[[sidecar]]\nname = "clock"\nshell = "exec sleep 999"'
     run("service", "apply", cluster.file("web.toml", web), "--wait")
+    run("exec", "web.0", "--", "true")  # the copy, although its sidecar runs too
     cluster.start_agent("h8")
     batch, ended = cluster.batch("waits", shell="true", cpus=1_000), cluster.batch("ends", shell="true")
     until(lambda: cluster.rows("tasks", task_id="t.0", framework_id=ended, state="FINISHED"), "a task has ended")

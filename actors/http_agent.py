@@ -47,7 +47,7 @@ class HttpAgent(Agent):
         self._native = NativeExecutors(view, self.executors, self._executor_api)
         self.tasks.exit_listeners.append(self._native.on_container_exited)
         self._files = files = Files(view)
-        self._nested = NestedContainers(self.sessions)
+        self._nested = NestedContainers(self.sessions, self.workload.access.home_of)
         self.tasks.exit_listeners.append(self._nested.on_container_exited)
         measurements = Measurements(view, self.reports, self.questions, self.conditions)
         endpoints = AgentEndpoints(view, measurements)

@@ -17,6 +17,7 @@ LIVE = {
     "master": (
         "agent_removal_interval_ms",
         "allocation_interval_ms",
+        "default_limit_permille",
         "demand_patience_ms",
         "event_write_delay_ms",
         "first_offer_patience_ms",

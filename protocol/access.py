@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
@@ -78,6 +79,22 @@ class Access:
             for name in rule.members if is_group(rule) else (rule.name,):
                 rules.setdefault(name, []).append(rule)
         self._grants = {name: Grant(*(_union(own, field) for field in Grant._fields)) for name, own in rules.items()}
+        tops = {name: [role.partition("/")[0] for role in grant.roles] for name, grant in self._grants.items()}
+        firsts = ((name, next((role for role in own if role != DEFAULT_ROLE), "")) for name, own in tops.items())
+        self._teams = {name: GROUP_PREFIX + role for name, role in firsts if role and name not in TRUSTED}
+        self.team_count = len(set(self._teams.values()))
+        """The number of teams that have a role of their own; 0 if the table is not enforced."""
+        self.top_roles = frozenset(role for own in tops.values() for role in own)
+        """The top-level roles that the table lists."""
+
+    def home_of(self, principal: str) -> str:
+        """The team for which the principal's use of shared bounds counts, whatever role it acts in: `@ROLE`, with its
+        first top-level role other than `*`. Without one, the principal itself."""
+        return self._teams.get(principal, principal)
+
+    def is_full_for(self, principal: str, count: int, limit: int, principals: Iterable[str]) -> bool:
+        """`fair_bounds.is_full_for`, with the entries of all principals of one `home_of` counted together."""
+        return is_full_for(self.home_of(principal), count, limit, map(self.home_of, principals))
 
     def grant(self, principal: str) -> Grant:
         """The users, roles and rights that the table gives `principal`."""

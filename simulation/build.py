@@ -30,6 +30,7 @@ from mesos_actor.simulation.checks.quarantine import QuarantineNeedsEvidence
 from mesos_actor.simulation.checks.registry import REGISTRY
 from mesos_actor.simulation.checks.services import SERVICES
 from mesos_actor.simulation.checks.sharing import SHARING
+from mesos_actor.simulation.checks.starvation import STARVATION
 from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
 from mesos_actor.simulation.checks.tasks import TASKS
 from mesos_actor.simulation.checks.user_actors import ActorInvariants
@@ -52,6 +53,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *ACCESS,
     CordonsAreRespected,
     *SHARING,
+    *STARVATION,
     QuarantineNeedsEvidence,
     *VOLUMES,
     *COMMANDS,

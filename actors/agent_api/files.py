@@ -21,7 +21,6 @@ from mesos_actor.actors.gateway_parts.conversion.translation import Json
 from mesos_actor.actors.gateway_parts.endpoint_json import encode
 from mesos_actor.actors.gateway_parts.process_endpoints import answer_json
 from mesos_actor.actors.gateway_parts.routes import query_of
-from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.agent_api import AbortResponse, AwaitDrain, InspectPath, PathContents
@@ -78,7 +77,7 @@ class Files:
             then(ctx, found)
 
         owners = [*(one.principal for one, _ in self._reads.values()), *(one[2] for one in self._downloads.values())]
-        if is_full_for(request.principal, len(owners), MAX_READS, owners):
+        if self._view.workload.access.is_full_for(request.principal, len(owners), MAX_READS, owners):
             raise CallError(503, f"The agent is reading {len(owners)} files already; try again")
         self._reads[request.exchange] = (request, checked)
         ctx.send(FILES, question)

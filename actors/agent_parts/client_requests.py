@@ -14,7 +14,6 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.executors import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local
 from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from mesos_actor.protocol.messages.containers import (
@@ -138,7 +137,7 @@ class ClientRequests:
         alike, limit = list(self._waiting.values()), MAX_WAITING
         if isinstance(question, ListFiles):
             alike, limit = [one for one in alike if isinstance(one.question, ListFiles)], MAX_LISTINGS
-        if is_full_for(ctx.principal, len(alike), limit, (one.principal for one in alike)):
+        if self._workload.access.is_full_for(ctx.principal, len(alike), limit, (one.principal for one in alike)):
             self._refuse(ctx, asker, question, "full", f"the agent answers {len(alike)} questions already")
             return None
         self._number += 1
@@ -211,7 +210,9 @@ class ClientRequests:
 
     def measure(self, ctx: Context, then: OnUsage, reader: Principal = LOCAL) -> bool:
         """Call `then` with the next measurement of all containers. Returns False if too many callers wait."""
-        if is_full_for(reader, len(self._on_usage), MAX_WAITING, (one for one, _ in self._on_usage)):
+        if self._workload.access.is_full_for(
+            reader, len(self._on_usage), MAX_WAITING, (one for one, _ in self._on_usage)
+        ):
             return False
         if not self._on_usage:
             ctx.send(CONTAINERIZER, MeasureContainers(tuple(self._workload.containers)))

@@ -21,7 +21,7 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.access import AGENT_USER
 from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.fair_bounds import evicted, is_full_for
+from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal, local, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
@@ -182,9 +182,10 @@ class ExecSessions:
         else:
             order = OpenAttachment(NO_ID, request.session, launch, entry.pid, request.input)
             session.attached_to = entry.container_id
-        own = sum(other.account == session.account for other in self._running.values())
+        home_of = self._workload.access.home_of
+        own = sum(home_of(other.account) == home_of(session.account) for other in self._running.values())
         if len(self._running) >= MAX_SESSIONS or own >= MAX_SESSIONS_PER_PRINCIPAL:
-            text = f"an agent runs {MAX_SESSIONS} sessions, {MAX_SESSIONS_PER_PRINCIPAL} for one principal; end one"
+            text = f"an agent runs {MAX_SESSIONS} sessions, {MAX_SESSIONS_PER_PRINCIPAL} for one key or team; end one"
             raise ExecRefused("full", text)
         self._running[request.session] = session
         self.audit.note(ctx, principal, source, request)
@@ -202,7 +203,8 @@ class ExecSessions:
         entry = self._entered(ctx, principal, source, request)
         launch = self.launch_of(entry)
         _check_signal(request.signal)
-        if is_full_for(principal, len(self.signals), MAX_PENDING_SIGNALS, (one for one, _ in self.signals.values())):
+        senders = (one for one, _ in self.signals.values())
+        if self._workload.access.is_full_for(principal, len(self.signals), MAX_PENDING_SIGNALS, senders):
             raise ExecRefused("full", f"{len(self.signals)} signals are being sent already; try again")
         operation_id = self._next_id()
         self.signals[operation_id] = (principal, then)
@@ -330,7 +332,7 @@ class ExecSessions:
         session.end = result
         self._ended[result.session] = session
         if len(self._ended) > MAX_ENDED:
-            (at,) = evicted([one.account for one in self._ended.values()], 1)
+            (at,) = evicted([self._workload.access.home_of(one.account) for one in self._ended.values()], 1)
             del self._ended[list(self._ended)[at]]
         waiting, session.waiting = session.waiting, {}
         for _, then in waiting.values():

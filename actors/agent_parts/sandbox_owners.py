@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.protocol.fair_bounds import evicted
@@ -22,7 +22,8 @@ class SandboxOwners:
     """Framework -> its principal and roles, with one write per framework. An operator's framework needs no entry,
     unless it has a team's role."""
 
-    def __init__(self) -> None:
+    def __init__(self, home_of: Callable[[str], str]) -> None:
+        self._home_of = home_of
         self._owners: dict[FrameworkId, FrameworkInfo] = {}
 
     def of(self, framework_id: FrameworkId) -> FrameworkInfo:
@@ -39,7 +40,7 @@ class SandboxOwners:
         self._owners[framework_id] = kept
         ctx.persist(OWNER_PREFIX + framework_id, AgentFrameworkRecord(framework_id, kept))
         if len(self._owners) > MAX_OWNERS:
-            (at,) = evicted([one.principal for one in self._owners.values()], 1)
+            (at,) = evicted([self._home_of(one.principal) for one in self._owners.values()], 1)
             oldest = list(self._owners)[at]
             del self._owners[oldest]
             ctx.persist(OWNER_PREFIX + oldest, None)

@@ -18,7 +18,6 @@ from mesos_actor.actors.agent_parts.sandbox_owners import SandboxOwners
 from mesos_actor.actors.agent_parts.update_streams import Stream
 from mesos_actor.actors.task_history import brief
 from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.history import LaunchOrigin
@@ -244,8 +243,8 @@ class Workload:
         #: Runs with an active `max_completion_ms` timer, by run id.
         self.limited: dict[ContainerId, TaskRun] = {}
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
-        self.owners = SandboxOwners()
         self.access = Access()
+        self.owners = SandboxOwners(self.access.home_of)
         self.counters = Counters()
         self.run_count = 0
         self.executor_count = 0
@@ -308,7 +307,7 @@ class Workload:
         owners = (
             one.info.principal for one in self.frameworks.values() for _ in (one.executors if executors else one.runs)
         )
-        return is_full_for(principal, count, limit, owners)
+        return self.access.is_full_for(principal, count, limit, owners)
 
     def add_run(self, framework: HostedFramework, run: TaskRun) -> None:
         framework.runs[run.task.task_id] = run

@@ -225,6 +225,8 @@ class DrfAllocator:
     def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
         state = self._state
         state.refresh()
+        if state.idle or state.last_teams:
+            state.last_teams = state.idle.last_teams(now_us)
         for agent in state.filters.expire(now_us):
             state.dirty[state.agents[agent]] = None
         if state.all_dirty:
@@ -256,12 +258,8 @@ class DrfAllocator:
         optional for an allocator: without it, no offer is rescinded before its timeout."""
         state = self._state
         state.refresh()
-        vector = state.kinds.vector(resources)
-        for client in state.tree.walk():
-            wants = client.wanted is None or client.wanted.fits(vector)
-            wants = wants and not state.suitability.exclusion(client.wanted, agent)
-            if wants and not any(one.resources.contains(resources) for one in client.filters.get(agent, ())):
-                yield client.framework_id
+        bundle = resources, state.kinds.vector(resources)
+        yield from (client.framework_id for client in state.tree.walk() if state.would_take(client, agent, bundle))
 
     def shares(self) -> list[tuple[Role, FrameworkId | None, int]]:
         self._state.refresh()

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import islice
 
+from mesos_actor.actors.allocator.nodes import RoleNode
+from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, DefaultLimit
+from mesos_actor.actors.allocator.quota_rules import ESSENTIAL
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
+
+MAX_RIVALS = 32
+"""Clients of other teams that are asked whether they wait for an offer's resources."""
 
 
 class Policy:
@@ -17,10 +24,25 @@ class Policy:
     def __init__(self, state: AllocatorState) -> None:
         self.state = state
 
-    def set_quotas(self, quotas: Mapping[Role, Quota], is_paused: bool = False) -> None:
+    def set_quotas(
+        self, quotas: Mapping[Role, Quota], is_paused: bool = False, default_limit: DefaultLimit = NO_DEFAULT_LIMIT
+    ) -> None:
         """Replace all quotas. With `is_paused`, roles get nothing more of a resource for which they have a limit."""
-        self.state.quotas = dict(quotas)
+        self.state.quotas, self.state.default_limit = dict(quotas), default_limit
         self.state.open_book(is_paused)
+
+    def is_wanted_by_others(self, team: str, agent: AgentId, resources: Resources) -> bool:
+        """Whether a client outside the top-level role `team` waits for these resources of the agent, together with
+        those that are free there."""
+        state, pool = self.state, self.state.agents.get(agent)
+        if pool is None or not pool.active:
+            return False
+        unreserved = (resources + pool.free).unreserved()
+        bundle = unreserved, state.kinds.vector(unreserved)
+        others = (node for *_, node in state.tree.root.order if isinstance(node, RoleNode) and node.name != team)
+        rivals = islice((client for node in others for client in state.tree.walk(node)), MAX_RIVALS)
+        is_usable = all(bundle[1][place] for place in ESSENTIAL)
+        return is_usable and any(state.would_take(client, agent, bundle) for client in rivals)
 
     def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
         """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""

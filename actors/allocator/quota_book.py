@@ -9,11 +9,12 @@ its total. (Mesos: hierarchical.cpp `__generateOffers`, which has quotas for top
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from mesos_actor.actors.allocator.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.validation.quotas import lineage
 
@@ -21,6 +22,17 @@ UNLIMITED = 1 << 62
 """More than any cluster has."""
 
 Charges: TypeAlias = "tuple[tuple[Account, Vector], ...]"
+
+
+class DefaultLimit(NamedTuple):
+    """The limit of top-level roles on each regular kind for which their quota names none."""
+
+    roles: frozenset[str]
+    permille: int
+    """Of the cluster's total. The limit is rounded up to a whole unit, and is at least what the role is guaranteed."""
+
+
+NO_DEFAULT_LIMIT = DefaultLimit(frozenset(), 1_000)
 
 
 class Meter:
@@ -129,12 +141,21 @@ class Account:
 class QuotaBook:
     """The accounts of all roles with a quota. It starts without any consumption, and is replaced when quotas change.
 
-    With `is_paused`, every limit is 0.
+    With `is_paused`, every limit is 0, apart from the default limit: that grows with the agents that have reported.
     """
 
-    def __init__(self, quotas: Mapping[Role, Quota], kinds: Kinds, is_paused: bool = False) -> None:
+    def __init__(
+        self,
+        quotas: Mapping[Role, Quota],
+        kinds: Kinds,
+        is_paused: bool = False,
+        default_limit: DefaultLimit = NO_DEFAULT_LIMIT,
+    ) -> None:
         self.is_paused = is_paused
+        quotas = {role: Quota(role) for role in map(Role, default_limit.roles)} | dict(quotas)
         named = {name for quota in quotas.values() for name in (*quota.guarantees, *quota.limits)}
+        regular = {name for name, place in kinds.index.items() if place not in kinds.lent}
+        named |= regular if default_limit.roles else set()
         self.places = {name: place for name, place in kinds.index.items() if name in named}
         """The metered kinds. A kind that no agent has needs no meter."""
         self.root = Account(Quota(Role("")), None, self.places, False)
@@ -142,6 +163,14 @@ class QuotaBook:
         for role in sorted(quotas):
             self.accounts[role] = Account(quotas[role], self.account_of(role), self.places, is_paused)
         self.guaranteed = [account for account in self.accounts.values() if account.guaranteed]
+        self.default_permille = default_limit.permille
+        self.by_default = {
+            meter: meter.headroom
+            for role in default_limit.roles
+            for name, meter in zip(self.places, self.accounts[role].meters, strict=True)
+            if name in regular and name not in quotas[Role(role)].limits
+        }
+        """The meters with the default limit -> their guarantees, including those below them."""
         self.is_holding_back = False
         """Whether an offer was cut or withheld since all agents were last visited."""
         self._idle: dict[str, Charges] = {}
@@ -154,6 +183,10 @@ class QuotaBook:
     def set_totals(self, totals: Vector) -> None:
         for meter in self.root.meters:
             meter.limit = totals[meter.place]
+
+    def set_default_limits(self, totals: Vector) -> None:
+        for meter, guarantee in self.by_default.items():
+            meter.limit = max(guarantee, -(-totals[meter.place] * self.default_permille // (1_000 * MILLI)) * MILLI)
 
     def hand_over(self, agent: str, account: Account, vector: Vector) -> bool:
         """Note that a framework of `account` now holds `vector` on the agent, if that is exactly the agent's idle

@@ -85,9 +85,12 @@ def quota_text(book: QuotaBook, account: Account, wanted: Vector) -> str:
     for holder in reversed(account.chain[1:]):
         limit, consumed = holder.meters[at].limit, holder.meters[at].consumed
         if limit - consumed <= room:
+            text = f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
+            if holder.meters[at] in book.by_default:
+                return f"{text}, the default among teams; an operator can allow more with `quota set --limit`"
             if book.is_paused:
                 return f"role '{holder.role}' has a limit, and not all agents have told the new leader what it consumes"
-            return f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
+            return text
     others = [one for one in book.guaranteed if one not in account.chain and one.meters[at].headroom]
     kept = ", ".join(f"'{one.role}' ({name}:{scalar_text(one.meters[at].headroom)})" for one in others[:3])
     if not kept:

@@ -44,6 +44,8 @@ def explain(state: AllocatorState, framework: FrameworkId, now_us: int) -> list[
                 reason, text = "constraint", unmet
             if reason == "share" and ranges.is_outranked(known.clients[role]):
                 reason, text = "priority", "it is open to the framework; its team's higher priorities go first"
+            elif reason == "share" and known.clients[role].top_role in state.last_teams:
+                text = "it is open to the framework; its team goes last, because its offers kept other teams waiting"
             refusals.append(Refusal(pool.agent_id, role, reason, text))
     return refusals
 
@@ -129,8 +131,9 @@ def check(state: AllocatorState) -> None:
 
 
 def _check_book(state: AllocatorState, book: QuotaBook) -> None:
-    fresh = QuotaBook(state.quotas, state.kinds, book.is_paused)
+    fresh = QuotaBook(state.quotas, state.kinds, book.is_paused, state.default_limit)
     fresh.set_totals(state.totals)
+    fresh.set_default_limits(state.totals)
     for client in state.tree.clients():
         assert client.account is book.account_of(client.role)
         fresh.account_of(client.role).charge(client.amounts)

@@ -1,14 +1,14 @@
 """One allocation run: assigns the free resources of each agent to clients.
 
 Agents are visited in random order. The first eligible client (role_tree.py) gets all that it may use on the agent, then
-the next client, while anything allocatable is left. Roles below their guarantee go first.
-(Mesos: hierarchical.cpp `__generateOffers`)
+the next client, while anything allocatable is left. Roles below their guarantee go first, and teams with idle
+offers last. (Mesos: hierarchical.cpp `__generateOffers`)
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
 from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH, VISITS_PER_RUN, Part, place_gang
@@ -34,7 +34,23 @@ LARGE_RUN_AGENTS = 100
 
 def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) -> list[Allocation]:
     """Make all possible offers on `candidates`, which are open agents. Reorders `candidates`."""
-    this = _Run(state, candidates)
+    offers: list[Allocation] = []
+    if state.last_teams and (last := [state.tree.roles[team] for team in state.last_teams if team in state.tree.roles]):
+        for node in last:
+            state.tree.leave(node)
+        offers = _run(state, candidates, rng, state.last_teams)
+        for node in last:
+            if node.order:
+                state.tree.enter(node)
+        candidates = [pool for pool in candidates if pool in state.open]
+    return offers + _run(state, candidates, rng, ()) if candidates else offers
+
+
+def _run(
+    state: AllocatorState, candidates: list[AgentPool], rng: random.Random, absent: Sequence[str]
+) -> list[Allocation]:
+    """Make the offers while the top-level roles `absent` are out of the order."""
+    this = _Run(state, candidates, absent)
     if state.gang_visits < VISITS_PER_BATCH:
         state.gang_visits += VISITS_PER_RUN
     if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
@@ -78,7 +94,7 @@ class _Run:
         "state",
     )
 
-    def __init__(self, state: AllocatorState, candidates: list[AgentPool]) -> None:
+    def __init__(self, state: AllocatorState, candidates: list[AgentPool], absent: Sequence[str]) -> None:
         self.state = state
         self.offers: list[Allocation] = []
         self._may_park = len(candidates) >= PARK_FROM_AGENTS
@@ -90,6 +106,10 @@ class _Run:
         self.ranks = _ranks(state) if state.prioritized else {}
         self.starving = starving_clients(state)
         self.owed = OwedRoles(state.book, state.tree) if state.book is not None and state.book.guaranteed else None
+        if absent:
+            self.starving = [client for client in self.starving if client.top_role not in absent]
+            if self.owed is not None:
+                self.owed.order = [one for one in self.owed.order if one[1].partition("/")[0] not in absent]
 
     def visit(self, pool: AgentPool, only_reserved: bool = False) -> None:
         """Offer the free resources of one agent to the clients, in order."""

@@ -13,9 +13,10 @@ from typing import NamedTuple
 from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
 from mesos_actor.actors.allocator.claims import Claim, trimmed
 from mesos_actor.actors.allocator.filters import FilterBook
+from mesos_actor.actors.allocator.idle_offers import IdleOffers
 from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
 from mesos_actor.actors.allocator.outstanding_limit import OutstandingOfferLimit
-from mesos_actor.actors.allocator.quota_book import QuotaBook
+from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, QuotaBook
 from mesos_actor.actors.allocator.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.allocator.role_tree import RoleTree
 from mesos_actor.actors.allocator.suitability import Suitability
@@ -51,8 +52,9 @@ class AllocatorState:
         self.runs = 0
         """Counts the runs that made offers."""
         self.quotas: dict[Role, Quota] = {}
+        self.default_limit = NO_DEFAULT_LIMIT
         self.book: QuotaBook | None = None
-        """None while no role has a quota."""
+        """None while no role has a quota or the default limit."""
         self.claims: dict[AgentPool, Claim] = {}
         self.borrowers: dict[FrameworkId, None] = {}
         """The known frameworks that take revocable resources."""
@@ -60,6 +62,9 @@ class AllocatorState:
         """The known frameworks with a priority other than 0."""
         self.are_roles_teams: Callable[[], bool] = lambda: False
         """Whether only the members of a team can use its role."""
+        self.idle = IdleOffers()
+        self.last_teams: list[str] = []
+        """The top-level roles that went last in the latest allocation, because of their idle offers."""
         self.suitability = Suitability(lambda _demand, _agent: None)
         """The master replaces its `unmet`, because only the master knows the agents' host names."""
         self.gang_visits = 0
@@ -118,6 +123,13 @@ class AllocatorState:
     def is_useful(self, client: RoleMember, vector: Vector) -> bool:
         """Whether `vector` is large enough for an offer, and for a task of the client's declared demand."""
         return self.is_allocatable(vector) and (client.wanted is None or client.wanted.fits(vector))
+
+    def would_take(self, client: RoleMember, agent: AgentId, bundle: Bundle) -> bool:
+        """Whether `client` would be offered these resources of the agent if they were free."""
+        resources, vector = bundle
+        wants = client.wanted is None or client.wanted.fits(vector)
+        wants = wants and not self.suitability.exclusion(client.wanted, agent)
+        return wants and not any(one.resources.contains(resources) for one in client.filters.get(agent, ()))
 
     def offer_for(self, client: RoleMember, pool: AgentPool) -> Bundle | str:
         """All that `client` may be offered on the agent now, or the `Refusal` reason why that is nothing."""
@@ -211,13 +223,15 @@ class AllocatorState:
 
     def open_book(self, is_paused: bool) -> None:
         """Count all consumption again, after the quotas or the kinds have changed."""
-        self.book = book = QuotaBook(self.quotas, self.kinds, is_paused) if self.quotas else None
+        is_needed = self.quotas or self.default_limit.roles
+        self.book = book = QuotaBook(self.quotas, self.kinds, is_paused, self.default_limit) if is_needed else None
         for client in self.tree.clients():
             client.account = None if book is None else book.account_of(client.role)
             if client.account is not None:
                 client.account.charge(client.amounts)
         if book is not None:
             book.set_totals(self.totals)
+            book.set_default_limits(self.totals)
             for pool in self.agents.values():
                 self.count_idle(pool)
         self.all_dirty = True
@@ -263,10 +277,12 @@ class AllocatorState:
         return tuple(self.totals[lent.get(place, place)] for place in range(len(self.totals))) if lent else self.totals
 
     def refresh(self) -> None:
-        """Sort the tree by the current totals."""
+        """Sort the tree, and set the default limits, by the current totals."""
         if self._is_stale:
             self._is_stale = False
             self.tree.refresh(self._shared_totals())
+            if self.book is not None:
+                self.book.set_default_limits(self.totals)
             if self.offer_limit.is_set:
                 for state in list(self.frameworks.values()):
                     self._weigh(state)

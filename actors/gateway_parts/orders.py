@@ -15,7 +15,6 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.actors.gateway_parts.answers import answer
 from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
 from mesos_actor.protocol.access import ORDER_RIGHTS
-from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.base import Message
@@ -84,7 +83,7 @@ class Orders:
             if kind in ORDER_RIGHTS:
                 messages = messages[:1]  # one refusal is enough for the audit log, and fills no queue
         owners = (one.request.principal for one in self._orders.values())
-        if is_full_for(request.principal, len(self._orders) + len(messages) - 1, MAX_ORDERS, owners):
+        if access.is_full_for(request.principal, len(self._orders) + len(messages) - 1, MAX_ORDERS, owners):
             raise CallError(503, f"{len(self._orders)} orders wait for the leading master; try again later")
         if not self._orders:  # restarting a running timer would postpone the retries of earlier orders
             ctx.set_timer("orders", SAY_AGAIN_US)

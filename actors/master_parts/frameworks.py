@@ -151,10 +151,15 @@ class Frameworks:
         of an admission is never refused, because its framework may have taken the last place."""
         pending = self.registry.pending
         count = len(self.cluster.frameworks) + pending.count(AdmitFramework, CreateJob)
-        if count < self.settings.max_frameworks or pending.about(subject) is not None:
+        access, limit = self.cluster.access, self.settings.max_frameworks
+        owners = (one.info.principal for one in self.cluster.frameworks.values())
+        is_full = access.is_full_for(owner, count, limit, owners) if access.team_count > 1 else count >= limit
+        if not is_full or pending.about(subject) is not None:
             return None
         if operation_id and any(one.operation_id == operation_id for one in self.cluster.frameworks_of.get(owner, ())):
             return None
+        if count < limit:
+            return "Your team has half of the frameworks that the other teams leave (max_frameworks): tear one down"
         return f"This cluster has {count} frameworks, its limit (max_frameworks): tear one down, or raise the limit"
 
     def _subscribe_again(self, ctx: Context, request: Request, message: Subscribe) -> None:
@@ -256,7 +261,7 @@ class Frameworks:
         other = self.cluster.framework_at.get(sender)
         if other is not None and other is not framework:
             self.disconnect(ctx, other)
-        self.offers.rescind_silently(framework)
+        self.offers.rescind_silently(ctx, framework)
         if framework.connected and framework.address != sender:
             refused = Refused(_replacement(framework, message), "Framework failed over", fatal=True, about="Subscribe")
             ctx.send(framework.address, refused)
@@ -301,7 +306,7 @@ class Frameworks:
 
     def disconnect(self, ctx: Context, framework: FrameworkEntry) -> None:
         """End the framework's connection and start its failover timeout."""
-        self.offers.rescind_silently(framework)
+        self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
         self.allocator.set_framework_active(framework.framework_id, False)
         self.removals.end_connection(ctx, framework)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from mesos_actor.protocol.fair_bounds import is_full_for
+from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 
@@ -34,7 +34,8 @@ class KillOrder(msgspec.Struct):
 class KillOrders:
     """The pending kill orders."""
 
-    def __init__(self) -> None:
+    def __init__(self, access: Access) -> None:
+        self._access = access
         self._waiting: dict[tuple[Address, OperationId], KillOrder] = {}
 
     def __bool__(self) -> bool:
@@ -48,7 +49,7 @@ class KillOrders:
         key = (order.asker, order.message.operation_id)
         known = self._waiting.get(key)
         owners = (one.principal for one in self._waiting.values())
-        if known is None and is_full_for(order.principal, len(self._waiting), MAX_ORDERS, owners):
+        if known is None and self._access.is_full_for(order.principal, len(self._waiting), MAX_ORDERS, owners):
             return False
         order.since_us = order.since_us if known is None else known.since_us
         self._waiting[key] = order

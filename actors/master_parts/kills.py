@@ -40,7 +40,7 @@ class Kills:
         self.cluster = tables.cluster
         self.timers = tables.timers
         self.sessions = sessions
-        self.orders = KillOrders()
+        self.orders = KillOrders(tables.cluster.access)
 
     @handles(Kill, sender=Sender.FRAMEWORK)
     def on_kill(self, ctx: Context, framework: FrameworkEntry, message: Kill) -> None:

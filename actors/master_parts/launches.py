@@ -20,7 +20,7 @@ from mesos_actor.actors.master_parts.postponed import Begun
 from mesos_actor.actors.master_parts.reconciliation import known
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.offer_table import offers_error
+from mesos_actor.actors.master_parts.tables.offer_table import Outstanding, offers_error
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.reservations.master_operations import ResourceOperations
 from mesos_actor.actors.reservations.rules import shared_volumes_error
@@ -121,7 +121,7 @@ class Launches:
 
     def use(self, ctx: Context, framework: FrameworkEntry, message: Accept, room: int) -> None:
         """Launch tasks on validated offers, and return the unused resources."""
-        grant = self._take(ctx, framework, message)
+        grant, oldest = self._take(ctx, framework, message)
         agent_id, role = grant.agent.agent_id, grant.role
         later = self._go_through(ctx, framework, message.operations, room, grant)
         offered, rest = grant.offered, grant.rest
@@ -133,10 +133,12 @@ class Launches:
             self.allocator.accepted(framework.framework_id, agent_id, role, used)
         if later:
             allocation = Allocation(framework.framework_id, agent_id, role, rest)
+            self.offers.idle.returned(ctx, oldest, rest)
             offer = self.outstanding.issue(allocation, grant.agent.info, (), ctx.now_us)
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
             self.sessions.go_on_later(ctx, framework, replace(message, offer_ids=(offer.offer_id,), operations=later))
         elif rest:
+            self.offers.idle.returned(ctx, oldest, rest)
             until_us = ctx.now_us + refuse_us if refuse_us else 0
             self.allocator.recover(framework.framework_id, agent_id, role, rest, until_us)
             self.offers.want_allocation(ctx)
@@ -161,16 +163,17 @@ class Launches:
             self.offers.answered(ctx, framework, used=False, refuse_us=0)
         self._go_through(ctx, framework, message.operations, MAX_GANG_TASKS, void)
 
-    def _take(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
-        taken = [self.outstanding.take(offer_id) for offer_id in message.offer_ids]
-        offers = [outstanding.offer for outstanding in taken if outstanding is not None]
+    def _take(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> tuple[_Grant, Outstanding]:
+        """Remove the accepted offers. Returns their sum, and the oldest of them."""
+        taken = [one for one in map(self.outstanding.take, message.offer_ids) if one is not None]
+        offers = [outstanding.offer for outstanding in taken]
         first = offers[0]
         resources = first.resources if len(offers) == 1 else total(offer.resources for offer in offers)
         grant = _Grant(self.cluster.agents[first.agent_id], first.role, resources)
-        if self.term.keeps_history and taken[0] is not None:
+        if self.term.keeps_history:
             offered_us = taken[0].expires_us - self.outstanding.timeout_us
             grant.origin = launch_origin(ctx, framework, first.offer_id, offered_us)
-        return grant
+        return grant, taken[0] if len(taken) == 1 else min(taken, key=lambda one: one.expires_us)
 
     def _void(self, framework: FrameworkEntry, message: Accept, problem: str) -> _Void:
         """The error to report for each task of an accept whose offers are invalid."""

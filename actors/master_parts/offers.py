@@ -21,6 +21,7 @@ from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.sharing.idle_offer_watch import IdleOfferWatch
 from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
 from mesos_actor.actors.sharing.sites import constraints_error
 from mesos_actor.protocol.ids import Address, FrameworkId, OfferId, Principal, Role
@@ -78,6 +79,7 @@ class Offers:
         self.replies = tables.replies
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
+        self.idle = IdleOfferWatch(tables)
         self.policy = policy_of(tables.allocator)
         self._backoff_us = self._filters_us = 0
         """Deadlines of the timers `backoff` and `filters`, while they are set."""
@@ -86,11 +88,20 @@ class Offers:
         #: the first two principals with a framework in this term; with only one, first offers need no checks
         self._principals: set[Principal] = set()
 
-    def rescind(self, ctx: Context, offer_ids: Iterable[OfferId], reason: str, refuse_until_us: int = 0) -> None:
-        """Rescind offers, and notify their frameworks if connected."""
+    def rescind(
+        self,
+        ctx: Context,
+        offer_ids: Iterable[OfferId],
+        reason: str,
+        refuse_until_us: int = 0,
+        is_excused: bool = False,
+    ) -> None:
+        """Rescind offers, and notify their frameworks if connected. Unless `is_excused`, they may count as idle."""
         told: dict[FrameworkId, list[OfferId]] = {}
         for outstanding in self.outstanding.void(list(offer_ids), reason):
             offer = outstanding.offer
+            if not is_excused:
+                self.idle.returned(ctx, outstanding, offer.resources)
             self.allocator.recover(
                 outstanding.framework_id, offer.agent_id, offer.role, offer.resources, refuse_until_us
             )
@@ -104,11 +115,20 @@ class Offers:
         """Schedule an allocation for after this turn's messages, because resources were freed."""
         self.timers.arm(ctx, "allocate", ALLOCATION_LATE_US if ctx.sometimes("allocation-late") else 0)
 
-    def rescind_silently(self, framework: FrameworkEntry) -> None:
+    def rescind_silently(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Rescind the offers of a closing connection, without notifying the framework."""
         for outstanding in self.outstanding.void(self.outstanding.of_framework(framework.framework_id), "failover"):
             offer = outstanding.offer
+            self.idle.returned(ctx, outstanding, offer.resources)
             self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
+
+    @timer("idle-offers")
+    def check_idle_offers(self, ctx: Context, _rest: str) -> None:
+        """Rescind early the offers of teams that go last, if another team has begun to wait for them. That is not
+        charged: a slow framework could otherwise never leave the last place."""
+        if overdue := list(self.idle.overdue(ctx)):
+            self.rescind(ctx, overdue, "timed-out", is_excused=True)
+            self.want_allocation(ctx)
 
     def settle_offers(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Let the allocator know whether anything may be offered to this framework now."""
@@ -367,6 +387,7 @@ class Offers:
             if outstanding is not None and outstanding.framework_id == framework.framework_id:
                 offer = outstanding.offer
                 self.outstanding.take(offer.offer_id)
+                self.idle.returned(ctx, outstanding, offer.resources)
                 framework.declined(offer.agent_id, why)
                 filter_us = refuse_us or (0 if offer.resources.millicpus() else LEFTOVER_REFUSE_US)
                 until_us = ctx.now_us + filter_us if filter_us else 0

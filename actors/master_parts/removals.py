@@ -132,7 +132,7 @@ class FrameworkRemovals:
     def _remove(self, ctx: Context, framework: FrameworkEntry, record: FrameworkRecord) -> Portions[Context]:
         """Shut the framework down on its agents. Mark its tasks KILLED and free its resources without waiting."""
         framework_id, size = framework.framework_id, self.portions.portion_of(ctx)
-        self.offers.rescind_silently(framework)
+        self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
         self.allocator.set_framework_active(framework_id, False)
         self.timers.cancel(ctx, f"failover:{framework_id}")

@@ -148,9 +148,10 @@ class Page:
         query = routes.query_of(request)
         if query.get("view") not in VIEWS:
             raise CallError(400, f"view: {query.get('view')!r} is not one of {', '.join(VIEWS)}")
-        own = Counter(stream.principal for stream in self.streams.values())[request.principal]
+        home_of = self._feed.mirror.access.home_of
+        own = Counter(home_of(stream.principal) for stream in self.streams.values())[home_of(request.principal)]
         if len(self.streams) >= MAX_STREAMS or own >= MAX_STREAMS_PER_PRINCIPAL:
-            raise CallError(503, f"{len(self.streams)} pages are open, {own} of them yours; close one")
+            raise CallError(503, f"{len(self.streams)} pages are open, {own} of them yours or your team's; close one")
         once = request.path.rstrip("/").endswith("/view")
         if once and not self._feed.mirror.whole:
             raise CallError(503, "No leading master has answered yet")

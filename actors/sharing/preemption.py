@@ -2,14 +2,16 @@
 
 A periodic pass plans for the waiting frameworks (victims.py) and claims the agents in the allocator. A **preemption**
 also kills the victims. A **hold** kills nothing: it collects resources as tasks end, for a large task or a gang that
-small tasks would starve. There is one hold at a time, so holds cannot block each other.
+small tasks would starve. Each team has one hold at a time. A hold claims all agents that it needs at once, and an
+agent has one claim, so holds cannot deadlock. A **wide** hold, on more than a team's equal part of the agents, can be
+displaced by another team's.
 
 Nothing here is persisted. The agents complete the kills, and a new leader plans again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Container, Iterator
 from functools import partial
 from itertools import islice
 from operator import itemgetter
@@ -53,7 +55,7 @@ MAX_DOUBLINGS = 6
 """The time-out of a hold doubles this often."""
 
 Owner = tuple[str, str, bool]
-"""Who pauses after an effort: a principal, a role, and whether the effort is a hold."""
+"""Who pauses after an effort: a principal and a role, or for a hold a team and no role; and whether it is a hold."""
 
 
 class _Effort:
@@ -130,7 +132,7 @@ class Preemption:
     def _priority_ranges(self, ctx: Context) -> PriorityRanges:
         """The priorities that count for holds. Work that can run nowhere would deny its team every hold, for ever."""
         if self.state.prioritized and self._starving and ctx.now_us >= self._unplaceable_until_us:
-            self._unplaceable = unplaceable_clients(self.state)
+            self._unplaceable = unplaceable_clients(self.state, self.sites)
             self._unplaceable_until_us = ctx.now_us + RETRY_US
         return self.state.priority_ranges(self._unplaceable)
 
@@ -155,9 +157,6 @@ class Preemption:
         sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified)
         if not sites:
             return False
-        for hold in [effort for effort in self.efforts.values() if effort.is_hold]:
-            if hold.client is client or any(site.pool in hold.claims for site in sites):
-                self._end(ctx, hold)
         effort = _Effort(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
         self._claim(ctx, effort, sites)
         for site in sites:
@@ -166,30 +165,49 @@ class Preemption:
         return True
 
     def _hold(self, ctx: Context, ranges: PriorityRanges) -> None:
-        """Start a hold for the client that has starved longest, unless there is one."""
-        from_us = ctx.now_us + self.settings.demand_patience_ms * 1_000
-        state, starving = self.state, dict.fromkeys(starving_clients(self.state))
-        if ctx.now_us >= self._behind_until_us:
-            self._behind, self._behind_until_us = list(filter(self._is_behind, state.waiting)), ctx.now_us + RETRY_US
-        behind = (client for client in self._behind if client in state.waiting)
-        self._starving = {client: self._starving.get(client, from_us) for client in (*starving, *behind)}
-        if any(effort.is_hold for effort in self.efforts.values()) or not self.settings.hold_timeout_ms:
-            return
+        """Start a hold for the client that has starved longest, in each team that has none."""
+        holds = [effort for effort in self.efforts.values() if effort.is_hold]
+        agents, teams = len(self.state.agents), self.cluster.access.team_count
+        wide, busy = [one for one in holds if len(one.claims) * teams > agents], {one.owner for one in holds}
+        starving = self._update_starving(ctx, bool(wide))
         for client, at_us in sorted(self._starving.items(), key=itemgetter(1)):
-            if self._work <= 0 or at_us > ctx.now_us:
+            if self._work <= 0 or at_us > ctx.now_us or not self.settings.hold_timeout_ms:
                 return
-            self._starving[client], owner = ctx.now_us + RETRY_US, self._owner(client, is_hold=True)
+            if (owner := self._owner(client, is_hold=True)) in busy:
+                continue
+            self._starving[client] = ctx.now_us + RETRY_US
             if client in self.efforts or self._is_paused(ctx, owner) or ranges.is_outranked(client):
                 continue
-            if client not in starving and client.waits_since >= state.runs:
+            if client not in starving and client.waits_since >= self.state.runs and not wide:
                 continue  # nothing has become free since its last offer
-            if sites := self._plan(ctx, client, Planner(self.state, client, evicts=False), self._needs(client, 1)):
-                timeout_us = self.settings.hold_timeout_ms * 1_000 << min(
-                    self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS
-                )
-                self._claim(ctx, _Effort(client, owner, ctx.now_us, timeout_us), sites)
-                ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
-                return
+            if self._begin_hold(ctx, client, owner, wide):
+                busy.add(owner)
+
+    def _update_starving(self, ctx: Context, has_wide_hold: bool) -> Collection[RoleMember]:
+        """Note since when each client needs a hold. Returns those that were skipped too often. A wide hold can stop
+        all offers, and so that count; then every client without resources needs a hold too."""
+        state, from_us = self.state, ctx.now_us + self.settings.demand_patience_ms * 1_000
+        starving = dict.fromkeys(starving_clients(state))
+        if ctx.now_us >= self._behind_until_us:
+            self._behind = [one for one in state.waiting if self._is_behind(one) or (has_wide_hold and not one.holds)]
+            self._behind_until_us = ctx.now_us + RETRY_US
+        behind = (client for client in self._behind if client in state.waiting)
+        self._starving = {client: self._starving.get(client, from_us) for client in (*starving, *behind)}
+        return starving
+
+    def _begin_hold(self, ctx: Context, client: RoleMember, owner: Owner, wide: list[_Effort]) -> bool:
+        """Claim agents without a hold or else those of wide holds that are older than this one may become. So two
+        teams that need the same agents for long displace each other only until their time-outs are equal."""
+        timeout_us = self.settings.hold_timeout_ms * 1_000 << min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
+        old = (one for one in wide if ctx.now_us >= one.began_us + timeout_us and self.efforts.get(one.client) is one)
+        yielding, needs = {pool for hold in old for pool in hold.claims}, self._needs(client, 1)
+        sites = self._plan(ctx, client, Planner(self.state, client, evicts=False), needs)
+        if yielding and not sites:
+            sites = self._plan(ctx, client, Planner(self.state, client, evicts=False), needs, yielding)
+        if sites:
+            self._claim(ctx, _Effort(client, owner, ctx.now_us, timeout_us), sites)
+            ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
+        return bool(sites)
 
     def _is_behind(self, client: RoleMember) -> bool:
         """Whether one more task would be within the client's fair share. Such a client may never starve, because it is
@@ -200,8 +218,8 @@ class Preemption:
         return any(shape := wanted.smallest()) and self.state.tree.is_behind(client, shape)
 
     def _owner(self, client: RoleMember, is_hold: bool) -> Owner:
-        # A principal may use many roles, and there is only one hold for all.
-        return self.state.frameworks[client.framework_id].principal, "" if is_hold else client.role, is_hold
+        principal = self.state.frameworks[client.framework_id].principal
+        return (self.cluster.access.home_of(principal), "", True) if is_hold else (principal, client.role, False)
 
     def _is_paused(self, ctx: Context, owner: Owner) -> bool:
         return self.pauses.get(owner, (0, 0))[1] > ctx.now_us
@@ -218,20 +236,26 @@ class Preemption:
                 most -= count
         return needs
 
-    def _plan(self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need]) -> list[Site]:
-        """The agents to claim; empty if nothing needs to end, or if that would not help."""
+    def _plan(
+        self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need], yielding: Container[AgentPool] = ()
+    ) -> list[Site]:
+        """The agents to claim; empty if nothing needs to end, or if that would not help. The holds on the agents in
+        `yielding` may end."""
         if not needs:
             return []
         count, is_gang = sum(need.count for need in needs), needs[0].demand.gang
         self._work += count * is_gang * WORK_PER_GANG_TASK
-        sites = list(islice(self._candidates(ctx, client, planner, needs), count + SPARE_SITES))
+        sites = list(islice(self._candidates(ctx, client, planner, needs, yielding), count + SPARE_SITES))
         self._work -= count * is_gang * WORK_PER_GANG_TASK
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
-        if not any(site.victims for site in sites) or (is_gang and placed < count):
+        needed = [site for site in sites if site.victims or (site.tasks and site.pool in yielding)]
+        if not needed or (is_gang and placed < count):
             return []
-        return [site for site in sites if site.victims or (is_gang and site.tasks)]
+        return [site for site in sites if site.tasks] if is_gang else needed
 
-    def _candidates(self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need]) -> Iterator[Site]:
+    def _candidates(
+        self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need], yielding: Container[AgentPool]
+    ) -> Iterator[Site]:
         """Yield the agents on which a task fits or has victims, from a random one on, while the pass has work left."""
         pools = list(self.state.agents.values())
         start = ctx.rng.randrange(len(pools)) if pools else 0
@@ -240,7 +264,7 @@ class Preemption:
                 return
             self._work -= len(needs)
             claim = self.state.claims.get(pool)
-            if not pool.active or (claim is not None and not claim.is_weak):
+            if not pool.active or (claim is not None and not (claim.is_weak and (planner.evicts or pool in yielding))):
                 continue
             possible = [need for need in needs if _contains(pool.total_vector, need.shape)]
             holders = {one for need in possible for one in planner.evictable(need.shape, pool.taken)}
@@ -260,6 +284,10 @@ class Preemption:
                     yield victim.client, (*(-amount for amount in victim.unreserved), *zero[len(victim.unreserved) :])
 
     def _claim(self, ctx: Context, effort: _Effort, sites: list[Site]) -> None:
+        """Claim the sites for the effort, and end the holds that are in its way."""
+        for hold in [one for one in self.efforts.values() if one.is_hold]:
+            if hold.client is effort.client or any(site.pool in hold.claims for site in sites):
+                self._end(ctx, hold)
         for site in sites:
             effort.claims[site.pool] = self.state.claims[site.pool] = Claim(effort.client, site.claimed, effort.is_hold)
             self.state.filters.drop_agent([effort.client], site.pool.agent_id)
@@ -321,12 +349,11 @@ class Preemption:
             return True
         if client not in self.state.waiting:
             return not self.tables.outstanding.count_of(client.framework_id)
-        return effort.is_hold and (
-            client.accepts > effort.accepts or ranges.is_outranked(client) or _exceeds_a_limit(effort)
-        )
+        is_answered = client.accepts > effort.accepts or any(pool.agent_id in client.filters for pool in claims)
+        return effort.is_hold and (is_answered or ranges.is_outranked(client) or _exceeds_a_limit(effort))
 
     def _end(self, ctx: Context, effort: _Effort) -> None:
-        """Release the claims. The principal must pause after a preemption if the client has launched nothing, and after
+        """Release the claims. The owner must pause after a preemption if the client has launched nothing, and after
         every hold: a launch costs it nothing, and must not let it hold the cluster without a break."""
         del self.efforts[effort.client]
         for pool, claim in effort.claims.items():

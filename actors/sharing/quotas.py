@@ -9,11 +9,13 @@ from collections.abc import Sequence
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.allocator.policy import policy_of
+from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, DefaultLimit
 from mesos_actor.actors.composition import after_commit, recovers, timer
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.proposals import Operation
 from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.sharing.consumption import capacity, consumed
 from mesos_actor.protocol.ids import Address, Role
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
@@ -63,6 +65,21 @@ class Quotas:
                 self._recovering_until_us = ctx.now_us + self.settings.quota_recovery_timeout_ms * 1_000
                 self.timers.arm(ctx, "quota-recovery", RECOVERY_CHECK_US)
             self._apply(ctx)
+        self.follow_access(ctx)
+
+    def follow_access(self, ctx: Context) -> None:
+        """Apply the default limit to the roles of the access table, after a change of either."""
+        if self.policy is not None and self.policy.state.default_limit != self._default_limit():
+            self._apply(ctx)
+
+    def use_settings(self, ctx: Context, _settings: MasterSettings) -> None:
+        self.follow_access(ctx)
+
+    def _default_limit(self) -> DefaultLimit:
+        access, permille = self.cluster.access, self.settings.default_limit_permille
+        return (
+            DefaultLimit(access.top_roles, permille) if access.team_count > 1 and permille < 1_000 else NO_DEFAULT_LIMIT
+        )
 
     @timer("quota-recovery")
     def check_recovery(self, ctx: Context, _rest: str) -> None:
@@ -74,7 +91,7 @@ class Quotas:
 
     def _apply(self, ctx: Context) -> None:
         if self.policy is not None:
-            self.policy.set_quotas(self.cluster.quotas, is_paused=bool(self._recovering_until_us))
+            self.policy.set_quotas(self.cluster.quotas, bool(self._recovering_until_us), self._default_limit())
             self.offers.want_allocation(ctx)
 
     @handles(UpdateQuotas, sender=Sender.OPERATOR)

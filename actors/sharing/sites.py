@@ -40,6 +40,10 @@ def is_ending(agent: AgentEntry, task: TaskEntry) -> bool:
     return task.state is TaskState.KILLING or (task.framework_id, task.task_id) in agent.kills
 
 
+def _is_unique(demand: Demand) -> bool:
+    return any(is_one_per_agent(parse_constraint(text)) for text in demand.constraints)
+
+
 def tasks_of(agent: AgentEntry, framework_id: FrameworkId, subject: TaskEntry | ExecutorEntry) -> list[TaskEntry]:
     """The task itself, or the executor's tasks that hold resources."""
     if isinstance(subject, TaskEntry):
@@ -73,9 +77,15 @@ class Sites:
             return 0
         if demand.gang:
             return 1 if demand.spread else demand.count
-        if any(is_one_per_agent(parse_constraint(text)) for text in demand.constraints):
-            return int((client.framework_id, client.role) not in self._cluster.agents[site.pool.agent_id].used)
-        return demand.count
+        return int(not self._runs_on(client, site.pool.agent_id)) if _is_unique(demand) else demand.count
+
+    def would_decline(self, client: RoleMember, demand: Demand, agent_id: AgentId) -> bool:
+        """Whether the framework has refused the agent with a reason, or has its one task for each agent there."""
+        is_refused = agent_id in self._cluster.frameworks[client.framework_id].declines
+        return is_refused or (self._runs_on(client, agent_id) and not demand.gang and _is_unique(demand))
+
+    def _runs_on(self, client: RoleMember, agent_id: AgentId) -> bool:
+        return (client.framework_id, client.role) in self._cluster.agents[agent_id].used
 
     def site(self, client: RoleMember, pool: AgentPool, holders: Container[RoleMember], evicts: bool) -> Site:
         """The agent as `client` sees it, with the holdings of `holders`. With `evicts` False, they are those that will

@@ -1,28 +1,29 @@
-"""Finds the declared demand that the cluster could not run even if it were empty."""
+"""Finds the declared demand that the cluster could not run even if all other work ended."""
 
 from __future__ import annotations
 
 from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.allocator.vectors import Vector
+from mesos_actor.actors.sharing.sites import Sites
 from mesos_actor.protocol.messages.values import Demand
 
 MAX_WORK = 20_000
 """Agents and constraints that one search examines. Demand that is left unexamined counts as placeable."""
 
 
-def unplaceable_clients(state: AllocatorState) -> set[RoleMember]:
-    """Return the waiting clients whose tasks are too large for every active agent or are excluded by their constraints,
-    and those whose gang is too large for these agents together."""
+def unplaceable_clients(state: AllocatorState, sites: Sites) -> set[RoleMember]:
+    """Return the waiting clients for which every active agent is too small, is excluded by their constraints or would
+    be declined, and those whose gang is too large for the other agents together."""
     work = MAX_WORK
 
-    def has_room(demand: Demand, shape: Vector, count: int) -> bool:
+    def has_room(client: RoleMember, demand: Demand, shape: Vector, count: int) -> bool:
         nonlocal work
         for pool in state.agents.values():
             work -= 1 + len(demand.constraints)
             fitting = (total // amount for total, amount in zip(pool.total_vector, shape, strict=True) if amount)
             room = min(fitting, default=count) if pool.active else 0
-            if room and not state.suitability.unmet(demand, pool.agent_id):
+            if room and not (sites.unmet(demand, pool.agent_id) or sites.would_decline(client, demand, pool.agent_id)):
                 count -= 1 if demand.spread else room
             if count <= 0 or work <= 0:
                 return True
@@ -31,7 +32,7 @@ def unplaceable_clients(state: AllocatorState) -> set[RoleMember]:
     found = set()
     for client in sorted(state.waiting, key=lambda one: (-state.priority_of(one), one.framework_id, one.role)):
         if (wanted := client.wanted) is not None and work > 0:
-            rooms = (has_room(one, shape, count if wanted.is_gang else 1) for one, shape, count in wanted.missing())
+            rooms = (has_room(client, one, shape, n if wanted.is_gang else 1) for one, shape, n in wanted.missing())
             if not (all if wanted.is_gang else any)(rooms):
                 found.add(client)
     return found

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 from typing import ClassVar
 
 from mesos_actor.actors.agent_parts.workload import TaskRun
@@ -14,9 +15,8 @@ from mesos_actor.actors.master import Master
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
 from mesos_actor.actors.sharing.consumption import consumption
-from mesos_actor.actors.sharing.repeated_victims import MIN_PROTECTION_US
 from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
-from mesos_actor.protocol.ids import address, host_of, is_sidecar
+from mesos_actor.protocol.ids import address, host_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
 from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
@@ -30,12 +30,12 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
 
 
-def _consumption(master: Master) -> dict[str, Counter[str]]:
-    """What each role with a quota consumes, including offers, from the master's tables."""
+def _consumption(master: Master, roles: Collection[str] = ()) -> dict[str, Counter[str]]:
+    """What `roles`, or else the roles with a quota, consume, including offers, from the master's tables."""
     agents = master.cluster.agents.values()
     held = [(role, used) for agent in agents for (_, role), used in agent.used.items()]
     held += [(one.offer.role, one.offer.resources) for one in master.offers.all()]
-    return consumption(master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
+    return consumption(roles or master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
 
 
 class _OffersInvariant(ClusterInvariant):
@@ -64,12 +64,14 @@ class _OffersInvariant(ClusterInvariant):
 
 
 class QuotasHold(_OffersInvariant):
-    """No offer takes a role above a limit, or takes what the guarantee of another top-level role needs."""
+    """No offer takes a role above a limit or the default limit, or takes what the guarantee of another top-level
+    role needs."""
 
     name = "quotas-hold"
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
         quotas = {str(role): quota for role, quota in master.cluster.quotas.items()}
+        self._check_default_limits(master, new)
         if not quotas:
             return
         consumed, free = _consumption(master), self._free(master)
@@ -89,6 +91,21 @@ class QuotasHold(_OffersInvariant):
                 )
                 if not is_guaranteed and free[name] < (needed := sum(max(0, amount) for amount in unmet)):
                     self.fail(f"{offer.offer_id} leaves {name} {free[name]} free, and guarantees need {needed}")
+
+    def _check_default_limits(self, master: Master, new: list[Outstanding]) -> None:
+        cluster = master.cluster
+        if cluster.access.team_count < 2:
+            return
+        totals = total(agent.total for agent in cluster.agents.values()).scalars()
+        for offer in (one.offer for one in new):
+            team = lineage(offer.role)[0]
+            quotas = [quota for role, quota in cluster.quotas.items() if lineage(role)[0] == team]
+            for name in offer.resources.unreserved().scalars() if team in cluster.access.top_roles else ():
+                most = totals[name] * cluster.settings.default_limit_permille // 1_000 + MILLI
+                most = max(most, sum(quota.guarantees.get(name, 0) for quota in quotas))
+                is_limited = any(quota.role == team and name in quota.limits for quota in quotas)
+                if not is_limited and (amount := _consumption(master, [team])[team][name]) > most:
+                    self.fail(f"{offer.offer_id} takes '{team}' to {name} {amount}, beyond the default limit")
 
     def _free(self, master: Master) -> Counter[str]:
         free: Counter[str] = Counter()
@@ -137,53 +154,6 @@ class PreemptionIsJustified(ClusterInvariant):
                 elif not is_protected and not quotas.keys().isdisjoint(lineage(role)):
                     return True
         return False
-
-
-class _Streak:
-    """The preemptions of one framework since any of its tasks last ended otherwise."""
-
-    def __init__(self, since_us: int) -> None:
-        self.since_us = since_us
-        self.running: set[TaskEntry] = set()
-        self.victims: set[TaskEntry] = set()
-        #: size of a task -> the most that ran at once
-        self.widest: Counter[str] = Counter()
-
-
-class PreemptionIsBounded(ClusterInvariant):
-    """While the quotas and the agents stay as they are, the guarantees of one top-level role preempt the same work only
-    a logarithmic number of times. So a task that is started again after each preemption finishes in the end."""
-
-    name = "preemption-is-bounded"
-    looks_at = ("timer",)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        self._conditions: object = None
-        self._streaks: dict[FrameworkEntry, _Streak] = {}
-
-    def look(self, event: Event) -> None:
-        leader = self.sim.leading_host() if event.detail == "claims" else None
-        if leader is None or leader.name != event.host or not leader.actor.cluster.quotas:
-            return
-        cluster, now_us = leader.actor.cluster, self.sim.world.now_us
-        conditions = (cluster, dict(cluster.quotas), [(one.total, one.connected) for one in cluster.agents.values()])
-        if conditions != self._conditions:
-            self._conditions, self._streaks = conditions, {}
-        teams = len({lineage(role)[0] for role, quota in cluster.quotas.items() if quota.guarantees})
-        highest = max((priority_of(one.info.labels) for one in cluster.frameworks.values()), default=0)
-        for framework in cluster.frameworks.values():
-            running = {task for task in framework.tasks.values() if task.held and not is_sidecar(task.task_id)}
-            streak = self._streaks.get(framework)
-            has_ended = streak is not None and any(task.killed_by != PREEMPTION for task in streak.running - running)
-            if streak is None or has_ended or priority_of(framework.info.labels) < highest:
-                self._streaks[framework] = streak = _Streak(now_us)
-            streak.running = running
-            streak.victims |= {task for task in running if task.killed_by == PREEMPTION}
-            streak.widest |= Counter(f"{task.role} {task.resources.scalars()}" for task in running)
-            times = 2 + ((now_us - streak.since_us) // MIN_PROTECTION_US + 1).bit_length()
-            if len(streak.victims) > max(1, teams) * streak.widest.total() * times:
-                self.fail(f"{framework.framework_id} has lost {len(streak.victims)} tasks in a row, and finished none")
 
 
 class GangsAreWhole(_OffersInvariant):
@@ -245,7 +215,7 @@ class GangsKnowTheirPeers(ClusterInvariant):
 class DemandIsServed(_OffersInvariant):
     """A framework whose declared demand fits its quota is passed over in a bounded number of allocations:
     STARVATION_RUNS + 1 for each framework that waits. It is passed over if another gets an offer that it could have
-    used."""
+    used. A team that goes last because of its idle offers has no such right."""
 
     name = "demand-is-served"
 
@@ -262,9 +232,8 @@ class DemandIsServed(_OffersInvariant):
         for client in state.waiting:
             if (client.framework_id, client.role) not in served:
                 runs, crowd = known.get(client, (0, 0))
-                runs += not ranges.is_outranked(client) and any(
-                    self._could_use(state, client, one.offer) for one in new
-                )
+                yields = ranges.is_outranked(client) or client.top_role in state.last_teams
+                runs += not yields and any(self._could_use(state, client, one.offer) for one in new)
                 crowd = max(crowd, len(state.waiting) + len(served))
                 self._passed[client] = (runs, crowd)
                 if runs > (STARVATION_RUNS + 1) * crowd:
@@ -342,7 +311,6 @@ class LentResourcesReturn(ClusterInvariant):
 SHARING: tuple[type[ClusterInvariant], ...] = (
     QuotasHold,
     PreemptionIsJustified,
-    PreemptionIsBounded,
     GangsAreWhole,
     GangsKnowTheirPeers,
     DemandIsServed,

@@ -13,12 +13,15 @@ from mesos_actor.actors.allocator.vectors import Kinds
 from mesos_actor.actors.master_parts.kill_orders import MAX_ORDERS, KillOrder, KillOrders
 from mesos_actor.isolation.cgroups.isolator import without_other_huge_pages
 from mesos_actor.isolation.cgroups.limits import Limits
+from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.fair_bounds import evicted, is_full_for
 from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role, TaskId
+from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.events import ClusterEvent, newest_events
 from mesos_actor.protocol.messages.values import Demand, HugePages
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.protocol.test_access import rule
 
 
 def test_each_client_gets_half_of_the_rest_and_the_cluster_all_of_it() -> None:
@@ -49,13 +52,14 @@ def test_a_flood_of_events_keeps_an_older_one_of_another_owner() -> None:
 
 
 def test_a_flood_of_kills_leaves_room_for_others() -> None:
-    orders = KillOrders()
+    orders = KillOrders(Access(AccessTable((rule("@lab", members="eve mallory", roles="lab/a"),), enforced=True)))
 
     def put(principal: str, number: int) -> bool:
         message = KillByOperator(OperationId(str(number)), TaskId("t"))
         return orders.put(KillOrder(Address(principal), message, Principal(principal), 0))
 
     assert sum(put("eve", number) for number in range(MAX_ORDERS // 2 + 1)) == MAX_ORDERS // 2
+    assert not put("mallory", 0)
     assert put("ann", 0)
 
 

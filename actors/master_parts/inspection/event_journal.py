@@ -72,11 +72,11 @@ class EventJournal:
         self.write_soon(ctx, topic, (self._term, self._count - 1))
 
     def _make_room(self, topic: str, framework_id: FrameworkId) -> str:
-        """Evict a tenth of a full topic, at the cost of the principal with most events. Returns the framework's."""
+        """Evict a tenth of a full topic, at the cost of the team with most events. Returns the framework's."""
         if len(self.topics[topic]) == MAX_EVENTS:
             self.topics[topic] = deque(newest_events(self.topics[topic], MAX_EVENTS * 9 // 10), MAX_EVENTS)
         known = self._cluster.frameworks.get(framework_id) or self._cluster.removed.get(framework_id)
-        return "" if known is None else known.info.principal
+        return "" if known is None else self._cluster.access.home_of(known.info.principal)
 
     def write_soon(self, ctx: Context, topic: str, after: tuple[int, int]) -> None:
         """Schedule the write of the events after a position: at once if an order or a lost agent is among them, and

@@ -245,7 +245,8 @@ class ClusterState:
         self.removed[entry.framework_id] = record
         entry.unregistered_us, entry.job = record.since_us, None
         if len(self.completed) == self.completed.maxlen and self.completed:
-            (at,) = evicted([one.info.principal for one in self.completed], 1) if self.access.enforced else (0,)
+            teams = (self.access.home_of(one.info.principal) for one in self.completed)
+            (at,) = evicted(list(teams), 1) if self.access.enforced else (0,)
             self.changes.note(("framework", self.completed[at].framework_id))
             del self.completed[at]
         self.completed.append(entry)

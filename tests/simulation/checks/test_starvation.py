@@ -7,13 +7,22 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.allocator.idle_offers import IdleOffers
+from mesos_actor.actors.allocator.policy import policy_of
+from mesos_actor.actors.allocator.quota_book import QuotaBook
 from mesos_actor.actors.framework import Framework, command_task
+from mesos_actor.actors.schedulers.service import Service
+from mesos_actor.actors.schedulers.specs import service_spec
+from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.actors.sharing.victims import Planner
 from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
+from tests.protocol.test_access import rule
 from tests.simulation.checks.test_sharing import outcome, preempted, running, set_quotas, submit
 
 # -- repeated preemption
@@ -92,22 +101,184 @@ def test_a_guarantee_that_is_used_again_and_again_is_served_at_once_beside_a_flo
     assert sum(map(preempted, floods)) >= 3
 
 
+# -- holds
+
+
+def among_teams(agents: int, **master: int) -> SimCluster:
+    """Agents of four cpus, and the teams `lab` (eve, mallory), `ads` (ann) and `web` (wendy)."""
+    sim = cluster(agents=agents, resources="cpus:4;mem:1024", master=master)
+    members = {"lab": "eve mallory", "ads": "ann", "web": "wendy"}
+    rules = tuple(rule(f"@{team}", members=names, roles=team, users=":agent") for team, names in members.items())
+    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules))
+    sim.until(lambda: (leader := sim.leading()) is not None and leader.cluster.access.enforced)
+    return sim
+
+
+def holders(sim: SimCluster) -> list[str]:
+    policy = policy_of(sim.leader.allocator)
+    assert policy is not None
+    return sorted(claim.client.role for claim in policy.state.claims.values())
+
+
+def test_each_team_has_a_hold_of_its_own_and_only_one() -> None:
+    sim = among_teams(3, demand_patience_ms=1_000, default_limit_permille=1_000)
+    submit(sim, 2, 999, "lab", by="eve", constraints=["hostname:UNIQUE", "hostname!=host2"])
+    sim.run(1)
+    for seconds in (1.1, 1.3, 1.7):
+        submit(sim, 200, seconds, "web", by="wendy", max_running=4)
+    sim.run(1)
+    for name in ("eve", "mallory"):
+        submit(sim, 1, 1, "lab", by=name, cpus=4, constraints=["hostname!=host2"])
+    sim.until(lambda: holders(sim) == ["lab"], 20)
+    large = submit(sim, 1, 0.1, "ads", by="ann", cpus=4)
+    assert outcome(sim, large, 20) == "finished"
+    assert holders(sim) == ["lab"]
+
+
+def a_wide_hold_yields() -> None:
+    sim = among_teams(2, demand_patience_ms=1_000, hold_timeout_ms=2_000, default_limit_permille=1_000)
+    submit(sim, 1, 999, "lab", by="eve")
+    sim.run(1)
+    flood = submit(sim, 999, 1.9, "web", by="wendy", constraints=["hostname:UNIQUE"])
+    submit(sim, 2, 1, "lab", by="eve", cpus=4, gang=True)
+    for timeout_s in (2, 4, 8):
+        sim.until(lambda: holders(sim) == ["lab"] * 2, 60)
+        sim.until(lambda: not holders(sim), timeout_s + 1)
+    sim.until(lambda: holders(sim) == ["lab"] * 2, 60)
+    flood.crash()
+    started_s = sim.now_s
+    assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann", cpus=3), 20) == "finished"
+    assert sim.now_s - started_s < 4
+
+
+@pytest.mark.parametrize("constraint", ["hostname:UNIQUE", "hostname:MAX_PER:1"])
+def test_a_higher_priority_that_waits_for_more_hosts_prevents_no_hold(constraint: str) -> None:
+    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
+    spec = {"name": "s", "command": ["sleep", "999"], "mem": 32, "instances": 2, "priority": 5, "role": "large"}
+    sim.add_framework(lambda: Service(service_spec(spec | {"constraints": [constraint]})), principal="ann")
+    for seconds in (0.7, 1.1, 1.3):
+        submit(sim, 200, seconds, "flood", max_running=2)
+    sim.run(2)
+    assert outcome(sim, submit(sim, 1, 1, "large", by="ann", cpus=3), 25) == "finished"
+
+
+# -- idle offers
+
+
+class Dawdler(Framework):
+    """Keeps each offer but the first for `seconds`, and then declines it or launches a tiny task."""
+
+    roles = ("lab",)
+    has_answered = False
+
+    def __init__(self, seconds: float, answer: str) -> None:
+        self.seconds, self.reply = seconds, answer
+        self.offers_kept: dict[str, Offer] = {}
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            self.offers_kept[offer.offer_id] = offer
+            self.set_timer(offer.offer_id, self.seconds if self.has_answered else 0)
+
+    def on_timer(self, name: str) -> None:
+        offer, self.has_answered = self.offers_kept.pop(name), True
+        if self.reply == "launch":
+            self.accept(offer, [command_task(name, ["true"], Resources.of(cpus=0.01, mem=32))], refuse_s=0)
+        else:
+            self.decline([offer], 0.000_001 if self.reply == "filter" else 0)
+
+
+def idle_offers_cost_little(seconds: float = 4.5, answer: str = "decline", **group: Any) -> None:
+    sim = among_teams(2, default_limit_permille=1_000)
+    for name in ("eve", "mallory"):
+        sim.add_framework(lambda: Dawdler(seconds, answer), principal=name)
+    busy = submit(sim, 999, 2, "web", by="wendy", cpus=2, mem=256, **group)
+    sim.run(45)
+    assert sum(status.state is TaskState.FINISHED for status in busy.statuses) > 0.75 * 4 * 45 / 2
+
+
+@pytest.mark.parametrize(
+    ("seconds", "answer", "group"), [(4.5, "launch", {}), (0.3, "launch", {}), (4.5, "filter", {"max_running": 4})]
+)
+def test_idle_offers_cost_little(seconds: float, answer: str, group: dict[str, Any]) -> None:
+    idle_offers_cost_little(seconds, answer, **group)
+
+
+def test_a_slow_framework_that_uses_its_offers_keeps_its_share() -> None:
+    class Slow(Dawdler):
+        def on_timer(self, name: str) -> None:
+            offer, self.has_answered = self.offers_kept.pop(name), True
+            self.accept(offer, [command_task(name, ["sleep", "3"], offer.resources)])
+
+    sim = among_teams(2)
+    submit(sim, 999, 2, "web", by="wendy", cpus=4)
+    slow = sim.add_framework(lambda: Slow(2, ""), principal="eve")
+    sim.run(25)
+    assert sum(status.state is TaskState.FINISHED for status in slow.statuses) >= 4
+
+
+# -- the default limit
+
+
+def a_team_leaves_room_for_others() -> None:
+    sim = among_teams(2)
+    floods = [submit(sim, 9, 999, role, by=name) for role, name in (("lab/a", "eve"), ("lab/b", "mallory"))]
+
+    def held() -> int:
+        sim.run(2)
+        return sum(map(running, floods))
+
+    assert held() == 6
+    assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann", cpus=2), 1) == "finished"
+    sim.add_agent("cpus:4;mem:1024")
+    assert held() == 9
+    set_quotas(sim, quota("lab", "cpus:10"))
+    assert held() == 10
+    set_quotas(sim, quota("lab", limits="cpus:11"))
+    assert held() == 11
+    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, removed=("@ads", "@web")))
+    set_quotas(sim, quota("lab", limits="gpus:1"))
+    assert held() == 12  # one team has no default limit
+
+
+def test_a_new_leader_applies_the_default_limit() -> None:
+    sim = among_teams(1)
+    sim.masters[0].crash()
+    sim.masters[0].start()
+    flood = submit(sim, 9, 999, "lab", by="eve")
+    sim.run(20)
+    assert running(flood) == 3
+
+
+def test_the_keys_of_a_team_share_its_part_of_max_frameworks() -> None:
+    sim = among_teams(1, max_frameworks=4)
+    for name in ("eve", "mallory", "eve", "mallory"):
+        submit(sim, 1, 999, "lab", by=name, cpus=0.1)
+        sim.run(0.5)
+    assert len(sim.leader.cluster.frameworks) == 2
+    assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann"), 1) == "finished"
+
+
 # -- planted bugs
 
-PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
-    (hunted_work_finishes, "preemption-is-bounded", Planner, "_is_spared", lambda *_: False),
-]
+_BEGIN_HOLD = Preemption._begin_hold
+PLANTED: dict[str, tuple[Callable[[], None], object, str, object]] = {
+    "preemption-is-bounded": (hunted_work_finishes, Planner, "_is_spared", lambda *_: False),
+    "wide-holds-yield": (
+        a_wide_hold_yields,
+        Preemption,
+        "_begin_hold",
+        lambda s, ctx, c, o, _: _BEGIN_HOLD(s, ctx, c, o, []),
+    ),
+    "idle-offers-are-bounded": (idle_offers_cost_little, IdleOffers, "charge", lambda *_: None),
+    "quotas-hold: .* default": (a_team_leaves_room_for_others, QuotaBook, "set_default_limits", lambda *_: None),
+}
 
 
-@pytest.mark.parametrize("scenario", dict.fromkeys(one[0] for one in PLANTED), ids=lambda one: one.__name__)
-def test_without_a_bug(scenario: Callable[[], None]) -> None:
+@pytest.mark.parametrize("found", PLANTED)
+def test_a_scenario_passes_and_its_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, found: str) -> None:
+    scenario, owner, name, bug = PLANTED[found]
     scenario()
-
-
-@pytest.mark.parametrize(("scenario", "found", "owner", "name", "bug"), PLANTED, ids=[one[1] for one in PLANTED])
-def test_a_planted_bug_is_found(
-    monkeypatch: pytest.MonkeyPatch, scenario: Callable[[], None], found: str, owner: object, name: str, bug: object
-) -> None:
     monkeypatch.setattr(owner, name, bug)
     with pytest.raises(InvariantViolation, match=found):
         scenario()

@@ -12,6 +12,8 @@ from hypothesis.internal.conjecture import providers
 
 from mesos_actor.isolation.selection import possible_here
 
+SHELL = ("tests/apps/", "tests/isolation/", "tests/runtime/", "tests/transport/")
+
 hypothesis.settings.register_profile(
     "ci", deadline=None, derandomize=True, database=None, max_examples=60, print_blob=True
 )
@@ -36,8 +38,8 @@ def pytest_report_header() -> str:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of the shell. scripts/test runs the fast ones on the newest Python, and names the same folders."""
-    if item.nodeid.startswith(("tests/apps/", "tests/isolation/", "tests/runtime/", "tests/transport/")):
+    """Mark the tests of the shell. scripts/test runs the fast ones on the newest Python."""
+    if item.nodeid.startswith(SHELL):
         item.add_marker("shell")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import functools
 import subprocess
 import sys
 from pathlib import Path
@@ -67,6 +68,7 @@ def _shown(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
+@functools.cache
 def _imports(path: Path) -> list[tuple[str, int]]:
     """Names of all imported modules with their lines, those for type checkers alone too."""
     found = []
@@ -115,31 +117,23 @@ def test_no_modules_import_each_other() -> None:
     assert sorted(left) == []
 
 
-@pytest.mark.parametrize("path", _modules(*PURE_FOLDERS), ids=_shown)
-def test_pure_modules_import_nothing_that_touches_the_world(path: Path) -> None:
+def test_pure_modules_import_nothing_that_touches_the_world() -> None:
     allowed = {*PURE_STANDARD_LIBRARY, "mesos_actor", "msgspec", "re2", "nacl.secret", "nacl.exceptions"}
+    found = [(_shown(path), line, name) for path in _modules(*PURE_FOLDERS) for name, line in _imports(path)]
 
-    assert [(name, line) for name, line in _imports(path) if not allowed & {name, name.partition(".")[0]}] == []
+    assert found and [one for one in found if not allowed & {one[2], one[2].partition(".")[0]}] == []
 
 
-@pytest.mark.parametrize("path", _modules(*PURE_FOLDERS), ids=_shown)
-def test_pure_modules_use_random_for_its_type_only(path: Path) -> None:
-    tree = ast.parse(path.read_text())
-    uses = [
-        f"{_shown(path)}:{node.lineno}: random.{node.attr}"
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Attribute)
-        and isinstance(node.value, ast.Name)
-        and node.value.id == "random"
-        and node.attr != "Random"
-    ]
-    calls = [
-        f"{_shown(path)}:{node.lineno}: {ast.unparse(node.func)}()"
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Call) and ast.unparse(node.func) in ("open", "input", "eval", "exec", "random.Random")
-    ]
+def _is_impure(node: ast.AST) -> bool:
+    if isinstance(node, ast.Attribute):
+        return isinstance(node.value, ast.Name) and node.value.id == "random" and node.attr != "Random"
+    return isinstance(node, ast.Call) and ast.unparse(node.func) in ("open", "input", "eval", "exec", "random.Random")
 
-    assert uses + calls == []
+
+def test_pure_modules_use_random_for_its_type_only() -> None:
+    nodes = ((path, node) for path in _modules(*PURE_FOLDERS) for node in ast.walk(ast.parse(path.read_text())))
+
+    assert [f"{_shown(path)}: {ast.unparse(node)}" for path, node in nodes if _is_impure(node)] == []
 
 
 @pytest.mark.parametrize("path", _modules("raft"), ids=_shown)

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import ast
+from collections.abc import Iterator
 from pathlib import Path
-
-import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 MODULE_LINES = 500
@@ -29,27 +28,27 @@ def _length(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
     return (node.end_lineno or 0) - body[0].lineno + 1 if body else 0
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_module_is_small(path: Path) -> None:
-    assert len(path.read_text().splitlines()) <= MODULE_LINES
-
-
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_functions_are_small(path: Path) -> None:
-    long = []
-    for node in ast.walk(ast.parse(path.read_text())):
+def _long_functions(tree: ast.Module) -> Iterator[str]:
+    for node in ast.walk(tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             handler = any(isinstance(d, ast.Call) and ast.unparse(d.func) == "handles" for d in node.decorator_list)
             limit = HANDLER_LINES if handler else FUNCTION_LINES
             if _length(node) > limit:
-                long.append(f"{path.name}:{node.lineno}: {node.name} has {_length(node)} lines, at most {limit}")
-
-    assert long == []
+                yield f"{node.lineno}: {node.name} has {_length(node)} lines, at most {limit}"
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_module_has_a_docstring_and_a_telling_name(path: Path) -> None:
+def _faults(path: Path) -> Iterator[str]:
     text = path.read_text()
+    tree = ast.parse(text)
+    if len(text.splitlines()) > MODULE_LINES:
+        yield f" has more than {MODULE_LINES} lines"
+    if path.stem in BANNED_NAMES:
+        yield " has a name that tells nothing"
+    if text.strip() and not ast.get_docstring(tree):
+        yield " has no docstring"
+    yield from _long_functions(tree)
 
-    assert path.stem not in BANNED_NAMES
-    assert not text.strip() or ast.get_docstring(ast.parse(text))
+
+def test_modules_and_functions_are_small_and_modules_say_what_they_are() -> None:
+    assert SOURCES
+    assert [f"{path.relative_to(ROOT)}:{fault}" for path in SOURCES for fault in _faults(path)] == []

@@ -12,11 +12,11 @@ than it can use, and `detect` warns about that. Declare `cpus` to override.
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
-import psutil
 
 from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resource, Resources
 
@@ -29,7 +29,7 @@ _KEPT_DISK_MB = 5_120
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
-    """Measurements from psutil; None where unavailable."""
+    """Measurements of the host; None where unavailable."""
 
     cpus: int | None
     """Logical cores of the host."""
@@ -97,7 +97,7 @@ def _not_measured(name: str, default: str) -> str:
 def measure(work_dir: Path) -> Measured:
     """Measure this host and the file system of `work_dir`, which need not exist yet. Never raises."""
     return Measured(
-        cpus=psutil.cpu_count(logical=True),
+        cpus=os.cpu_count(),
         usable_cpus=_usable_cpus(),
         mem_bytes=_mem_bytes(),
         disk_bytes=_disk_bytes(work_dir),
@@ -113,8 +113,8 @@ def _usable_cpus() -> int | None:
 
 def _mem_bytes() -> int | None:
     try:
-        return int(psutil.virtual_memory().total)
-    except (OSError, psutil.Error):
+        return int(Path("/proc/meminfo").read_text().partition("MemTotal:")[2].split()[0]) << 10
+    except (OSError, IndexError):
         return None
 
 
@@ -123,6 +123,6 @@ def _disk_bytes(work_dir: Path) -> int | None:
     while not existing.exists() and existing != existing.parent:
         existing = existing.parent
     try:
-        return int(psutil.disk_usage(str(existing)).total)
-    except (OSError, psutil.Error):
+        return shutil.disk_usage(existing).total
+    except OSError:
         return None

@@ -84,7 +84,7 @@ class Daemon:
         self.config = config
         self.ready_file = ready_file
         self.log = Log(json=config.log_json, level=config.log_level)
-        self.part: ProcessRole = part_of(config, own_hosts(config.masters))
+        self.part: ProcessRole = part_of(config, () if config.role_as == "agent" else own_hosts(config.masters))
         self.keys = self._keys()
         self.transport: ZmqTransport | None = None
         self.shared_port: SharedPort | None = None

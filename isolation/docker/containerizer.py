@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakValueDictionary
 
-import psutil
 from msgspec.structs import replace
 
 from mesos_actor.isolation.docker.container_thread import (
@@ -454,7 +453,7 @@ class DockerContainerizer:
         def work() -> None:
             try:
                 usages = measure(pids, now_us)
-            except (OSError, psutil.Error):
+            except OSError:
                 usages = ()  # the measurement failed; the next one may succeed
             self._calls.on_loop(lambda: self._on_measured(ContainerUsage(usages, message.operation_id)))
 

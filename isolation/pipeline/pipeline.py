@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-import psutil
 from msgspec.structs import replace
 
 from mesos_actor.isolation.launcher.client import IDLE_S, LauncherClient
@@ -479,7 +478,7 @@ class ProcessContainerizer:
         def work() -> ContainerUsage:
             try:
                 usages = tuple(self._isolation.usage(usage) for usage in measure(pids, now_us))
-            except (OSError, psutil.Error):
+            except OSError:
                 usages = ()  # the measurement failed; the next one may succeed
             return ContainerUsage(usages, message.operation_id)
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 
-import psutil
-
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import Usage
 
@@ -19,8 +17,10 @@ def measure(pids: Mapping[ContainerId, int], now_us: int) -> tuple[Usage, ...]:
 
     A tree is the main process, its session and all their descendants. CPU time includes reaped children, so short-lived
     processes are counted; time used by an orphan's children before its adoption is lost. Each call scans all processes
-    of the host once: call it off the loop.
+    of the host once: call it off the loop. Raises OSError.
     """
+    import psutil  # an agent that is never asked saves 1 MiB
+
     owner_of = {pid: container for container, pid in pids.items() if pid > 0}
     parents: dict[int, int] = {}
     processes: dict[int, psutil.Process] = {}

@@ -240,3 +240,4 @@ def test_an_agent_without_http_imports_none_of_it() -> None:
 
     assert re.findall(r"httptools|protocol\.mesos|actors\.(?:gateway|agent_api)|apps\.gateway", modules) == []
     assert "importlib.metadata" not in modules.split(), "only a containerizer from a plugin needs it"
+    assert "psutil" not in modules.split(), "only a measurement of usage needs it"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import psutil
@@ -76,7 +77,7 @@ def test_this_host_can_be_measured_even_before_the_work_directory_exists(tmp_pat
     found = measure(tmp_path / "not" / "there" / "yet")
 
     assert found.cpus is not None and found.cpus >= 1
-    assert found.mem_bytes is not None and found.mem_bytes > MIB
+    assert found.mem_bytes == psutil.virtual_memory().total
     assert found.disk_bytes == psutil.disk_usage(str(tmp_path)).total
     assert detect(Resources(), found).resources.error() is None
 
@@ -85,8 +86,8 @@ def test_a_host_that_cannot_be_measured_raises_nothing(monkeypatch: pytest.Monke
     def refuse(*_: object) -> None:
         raise OSError("no /proc here")
 
-    monkeypatch.setattr(psutil, "virtual_memory", refuse)
-    monkeypatch.setattr(psutil, "disk_usage", refuse)
+    monkeypatch.setattr(Path, "read_text", refuse)
+    monkeypatch.setattr(os, "statvfs", refuse)
 
     found = measure(tmp_path)
 

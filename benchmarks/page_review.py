@@ -3,7 +3,7 @@
     python benchmarks/page_review.py AXE_JS DIRECTORY
 
 It answers a newcomer's ten questions by clicks alone, saves a screenshot of each view in both themes and three widths,
-and checks each with axe-core and for sideways scrolling. The exit status is 1 if anything fails.
+and checks each with axe-core and for faults of layout. The exit status is 1 if anything fails.
 """
 
 from __future__ import annotations
@@ -82,6 +82,8 @@ def look_at_views(page: Page, axe: Path, directory: Path) -> list[str]:
             page.screenshot(path=path)
             if page.evaluate("[document.documentElement, document.querySelector('main')].some(wide)"):
                 failures.append(f"{path.name}: scrolls sideways")
+            if page.evaluate("[...document.querySelectorAll('.chips')].some(cut)"):
+                failures.append(f"{path.name}: buttons are cut off")
             if size == "wide" or (size == "phone" and not is_dark):
                 violations = page.evaluate("axe.run().then(result => result.violations)")
                 failures += [f"{path.name}: {one['id']} at {one['nodes'][0]['target']}" for one in violations]
@@ -117,6 +119,7 @@ def main() -> None:
         page, failures = browser.new_page(viewport={"width": 1400, "height": 900}, bypass_csp=True), list[str]()
         page.on("pageerror", lambda error: failures.append(f"script error: {error.stack}"))
         page.add_init_script("window.wide = (element) => element.scrollWidth > element.clientWidth")
+        page.add_init_script("window.cut = (element) => element.scrollHeight > element.clientHeight + 1")
         page.set_default_timeout(15_000)
         page.goto(address)
         failures += answer_questions(page)

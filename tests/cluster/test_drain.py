@@ -15,7 +15,7 @@ def test_a_copy_stays_until_another_host_has_replaced_it(bare: Cluster) -> None:
     bare.ok("service", "apply", bare.file("web.json", json.dumps(spec)), "--wait", *patient)
 
     bare.ok("drain", "h1", "--reason", "new disk", *patient)
-    assert "draining (new disk) and has 1 tasks" in bare.ok("why", "h1", *patient)
+    assert "draining (new disk) and has 1 task\n" in bare.ok("why", "h1", *patient)
     assert "(web) is " in bare.ok("why", "web", *patient)
     bare.start_agent("h2")
 

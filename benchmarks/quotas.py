@@ -36,7 +36,8 @@ from mesos_actor.protocol.task_state import TaskState
 CASES = ((10_000, 1_000, 150), (20_000, 2_000, 400))
 """(agents, frameworks, the target in ms)"""
 ROLES = [Role(f"team{team}/role{number}") for team in range(20) for number in range(10)]
-ROUNDS = 3
+ROUNDS = 7
+"""The fastest round counts. With three, a host's noise moved the ratio between 1.3 and 1.55."""
 FLOOD_TASKS, GRACE_S = 100_000, 2
 
 

@@ -38,33 +38,60 @@ NO_DEFAULT_LIMIT = DefaultLimit(frozenset(), 1_000)
 class Meter:
     """One scalar kind in one account. All amounts are thousandths."""
 
-    __slots__ = ("below", "chain", "consumed", "guarantee", "headroom", "limit", "parent", "place")
+    __slots__ = ("above", "below", "chain", "guarantee", "limit", "load", "place", "upwards")
 
     def __init__(self, place: int, parent: Meter | None, guarantee: int, limit: int) -> None:
         self.place = place
         """The kind's index in a vector."""
-        self.parent = parent
         self.chain: tuple[Meter, ...] = (self,) if parent is None else (*parent.chain, self)
         """The meters from the root to this one."""
+        self.upwards, self.above = self.chain[::-1], self.chain[-2::-1]
+        """The same from this one to the root, and without this one."""
         self.guarantee = guarantee
         self.limit = limit
-        self.consumed = self.headroom = 0
         self.below = 0
         """The sum of its children's headroom."""
+        self.load = 0
+        """`consumed` plus `below`. Storing this sum makes most charges one addition for each level."""
+        if parent is not None:
+            parent.add(0, guarantee)
+
+    @property
+    def consumed(self) -> int:
+        return self.load - self.below
+
+    @property
+    def headroom(self) -> int:
+        """What is kept free for it and for the roles below it."""
+        return max(self.guarantee, self.load) - self.consumed
+
+    def add(self, amount: int, headroom: int = 0) -> bool:
+        """Add consumption and children's headroom here and in all ancestors. A parent's load changes only as far as
+        the child's load is above its guarantee. Returns whether every load is below its limit."""
+        has_room, change = True, amount + headroom
+        for meter in self.upwards:
+            before, guarantee = meter.load, meter.guarantee
+            meter.load = load = before + change
+            if load >= meter.limit:
+                has_room = False
+            meter.below += change - amount
+            if before < guarantee or load < guarantee:
+                change = (load if load > guarantee else guarantee) - (before if before > guarantee else guarantee)
+        return has_room
 
     def room(self, depth: int = 0) -> int:
         """How much more the account's frameworks may get: within every limit, and without the headroom of other roles.
         The outermost `depth` meters are ignored."""
         room = allowed = UNLIMITED
-        for meter in self.chain[depth:] if depth else self.chain:  # no min or max: this runs for every offer
-            left = meter.limit - meter.consumed
-            if left < allowed:
-                allowed = left
-            room += meter.headroom
-            room = (room if room < left else left) - meter.below
-            if room < 0:
-                room = 0
-        return room if room < allowed else allowed if allowed > 0 else 0
+        for meter in self.chain[depth:] if depth else self.chain:  # no min or max: this runs for every cut offer
+            load = meter.load
+            if load < meter.guarantee:
+                room += meter.guarantee - load
+            if room > (left := meter.limit - load):
+                room = left
+                if left < 0:  # not all guarantees below can be kept, and together they get only what the limit allows
+                    room, allowed = 0, min(allowed, max(0, left + meter.below))
+        return room if room < allowed else allowed
 
 
 class Account:
@@ -84,29 +111,33 @@ class Account:
         )
         """One for each kind that any quota names."""
         self.guaranteed = tuple(meter for meter in self.meters if meter.guarantee)
-        self.charge((0,) * (1 + max(places.values(), default=0)))  # enters the headroom
 
     def charge(self, vector: Vector, sign: int = 1) -> bool:
-        """Add `vector`, or subtract it, here and in all ancestors. Returns whether every one of them can still keep its
-        children's headroom within its limit, with room to spare. This runs for every offer, so it makes no calls."""
+        """Add `vector`, or subtract it, here and in all ancestors. After an addition, returns whether every one of them
+        can still keep its children's headroom within its limit, with room to spare."""
         has_room = True
-        meter: Meter | None
-        for meter in self.meters:
-            amount, change = sign * vector[meter.place], 0
-            while meter is not None:
-                meter.consumed = consumed = meter.consumed + amount
-                if meter.headroom or amount <= 0:
-                    meter.below = below = meter.below + change
-                    if consumed + below >= meter.limit:
+        for own in self.meters:
+            amount = sign * vector[own.place]
+            if amount < 0:
+                own.add(amount)
+                continue
+            for meter in own.upwards:  # `Meter.add`, shortened for two common cases: this runs for every offer
+                before = meter.load
+                load = before + amount
+                if before >= meter.guarantee:
+                    meter.load = load
+                    if load >= meter.limit:
                         has_room = False
-                    headroom = meter.guarantee - consumed
-                    if headroom < below:
-                        headroom = below
-                    change = headroom - meter.headroom
-                    meter.headroom = headroom
-                elif consumed >= meter.limit:  # nothing is kept here or below, and more consumption keeps it so
+                    continue
+                if load < meter.guarantee and load < meter.limit:  # all of it was headroom
+                    meter.load = load
+                    for outer in meter.above:
+                        outer.below -= amount
+                        if outer.load >= outer.limit:
+                            has_room = False
+                elif not meter.add(amount):
                     has_room = False
-                meter = meter.parent
+                break
         return has_room
 
     def admits(self, vector: Vector) -> bool:
@@ -114,7 +145,7 @@ class Account:
         for meter in self.meters:
             amount = vector[meter.place]
             for outer in meter.chain:
-                if outer.consumed + outer.below + amount >= outer.limit:  # only then can the room be too small
+                if outer.load + amount >= outer.limit:  # only then can the room be too small
                     room = meter.room()
                     if not room or room < amount:
                         return False
@@ -133,7 +164,7 @@ class Account:
     def is_owed(self) -> bool:
         """Whether it is below its guarantee in every guaranteed kind, apart from what is kept for its children."""
         for meter in self.guaranteed:
-            if meter.headroom <= meter.below:
+            if meter.load >= meter.guarantee:
                 return False
         return bool(self.guaranteed)
 

@@ -69,8 +69,10 @@ class RoleTree:
     def walk_roles(self, paths: Iterable[str]) -> Iterator[RoleMember]:
         """Like `walk`, restricted to these roles and their descendants."""
         nodes = [node for path in set(paths) if (node := self.roles.get(path)) is not None and node.entry is not None]
-        outer = [node for node in nodes if not any(node.path.startswith(f"{other.path}/") for other in nodes)]
-        for node in sorted(outer, key=_rank):
+        if len(nodes) > 1:
+            outer = (node for node in nodes if not any(node.path.startswith(f"{other.path}/") for other in nodes))
+            nodes = sorted(outer, key=_rank)
+        for node in nodes:
             yield from self.walk(node)
 
     def is_behind(self, client: RoleMember, vector: Vector) -> bool:

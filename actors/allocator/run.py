@@ -30,6 +30,7 @@ PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are first removed from the order."""
 LARGE_RUN_AGENTS = 100
 """A run with at least this many agents does not shuffle them if no client can use any."""
+_UNRESERVED = frozenset("*")
 
 
 def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) -> list[Allocation]:
@@ -177,14 +178,15 @@ class _Run:
         if (claim := state.claims.get(pool)) is not None and claim.client.entry is not None:
             yield claim.client
         yield from self.starving
-        if pool.is_plain or (not only_reserved and state.is_allocatable(pool.unreserved_vector())):
+        roles = _UNRESERVED if pool.is_plain else pool.free.roles()
+        if pool.is_plain or (not only_reserved and "*" in roles and state.is_allocatable(pool.unreserved_vector())):
             if self.owed is not None and self.owed.order:
                 yield from self.owed.walk()
             yield from state.tree.walk()
         else:
-            roles = set(pool.free.roles()) - {"*"}
+            roles -= _UNRESERVED
             if REVOCABLE in roles:
-                roles.update(role for framework in state.borrowers for role in state.frameworks[framework].roles)
+                roles |= {role for framework in state.borrowers for role in state.frameworks[framework].roles}
             yield from state.tree.walk_roles(roles)
 
 

@@ -85,7 +85,7 @@ class Planner:
         self._level: Account | None = None
         """The account whose guarantee covers the task that is being placed."""
         meters = () if client.account is None else (one for meter in client.account.meters for one in meter.chain)
-        self._short = {meter for meter in meters if meter.consumed + meter.below > meter.limit}
+        self._short = {meter for meter in meters if meter.load > meter.limit}
         """The client's meters that cannot keep the headroom below them, before any charge of a plan."""
 
     def plan(

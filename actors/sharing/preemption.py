@@ -154,7 +154,13 @@ class Preemption:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
         planner, needs = Planner(self.state, client, evicts=True), self._needs(client, MAX_PLANNED_TASKS)
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
-        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified)
+        # A priority alone must not take what another team's hold has collected.
+        team, is_guaranteed = self.state.team_of(client), any(planner.is_guaranteed(need.shape) for need in justified)
+        holds = (one for one in self.efforts.values() if one.is_hold and justified)
+        yielding = {
+            pool for one in holds if is_guaranteed or self.state.team_of(one.client) == team for pool in one.claims
+        }
+        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
         if not sites:
             return False
         effort = _Effort(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
@@ -248,7 +254,9 @@ class Preemption:
         sites = list(islice(self._candidates(ctx, client, planner, needs, yielding), count + SPARE_SITES))
         self._work -= count * is_gang * WORK_PER_GANG_TASK
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
-        needed = [site for site in sites if site.victims or (site.tasks and site.pool in yielding)]
+        needed = [
+            site for site in sites if site.victims or (site.tasks and site.pool in yielding and not planner.evicts)
+        ]
         if not needed or (is_gang and placed < count):
             return []
         return [site for site in sites if site.tasks] if is_gang else needed
@@ -264,7 +272,7 @@ class Preemption:
                 return
             self._work -= len(needs)
             claim = self.state.claims.get(pool)
-            if not pool.active or (claim is not None and not (claim.is_weak and (planner.evicts or pool in yielding))):
+            if not pool.active or (claim is not None and pool not in yielding):
                 continue
             possible = [need for need in needs if _contains(pool.total_vector, need.shape)]
             holders = {one for need in possible for one in planner.evictable(need.shape, pool.taken)}

@@ -135,6 +135,17 @@ def test_each_team_has_a_hold_of_its_own_and_only_one() -> None:
     assert holders(sim) == ["lab"]
 
 
+def test_a_priority_does_not_take_what_another_team_holds() -> None:
+    sim = among_teams(1, demand_patience_ms=1_000, default_limit_permille=1_000)
+    low = submit(sim, 1, 20, "lab", by="eve")
+    submit(sim, 99, 0.3, "web", by="wendy", cpus=3)
+    sim.run(0.5)
+    large = submit(sim, 1, 0.1, "ads", by="ann", cpus=4)
+    sim.until(lambda: holders(sim) == ["ads"], 15)
+    submit(sim, 1, 999, "lab", 5, "eve", cpus=4)
+    assert (outcome(sim, large, 20), preempted(low)) == ("finished", 0)
+
+
 def a_wide_hold_yields() -> None:
     sim = among_teams(2, demand_patience_ms=1_000, hold_timeout_ms=2_000, default_limit_permille=1_000)
     submit(sim, 1, 999, "lab", by="eve")

@@ -383,7 +383,8 @@ class Agent(Actor):
     @timer(GC_TIMER)
     def on_gc_timer(self, ctx: Context, _rest: str) -> None:
         """Collect old sandboxes, except those in use. The maximum age depends on disk usage."""
-        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, self.workload.sandboxes_in_use()))
+        keep = self.workload.sandboxes_in_use()
+        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, keep, teams=self.workload.teams()))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

@@ -15,6 +15,7 @@ from mesos_actor.isolation.cgroups.cgroup import TREE, make_tree
 from mesos_actor.isolation.cgroups.cpu_set_isolator import ProcessorsIsolator
 from mesos_actor.isolation.cgroups.isolator import CgroupIsolator
 from mesos_actor.isolation.cgroups.limits import UNLIMITED
+from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.devices.gpus import discover
@@ -68,6 +69,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
     tree = make_tree(config.cgroup_root, name)
     isolators: list[Isolator] = [
         CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir))),
+        ReclaimIsolator(tree.of),
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
     joined = None

@@ -9,13 +9,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import itertools
 import os
 import stat
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
+from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.inside import INNER_LINKS, open_inside
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
@@ -29,7 +31,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
 from mesos_actor.protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
 from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.sandbox_age import allowed_age_ms
+from mesos_actor.protocol.sandbox_age import EndedSandbox, allowed_age_ms, fair_removals
 from mesos_actor.protocol.senders import Sender, may_send
 
 MAX_READ_BYTES = 256 << 10
@@ -38,6 +40,8 @@ MAX_READ_BYTES = 256 << 10
 DELETIONS_PER_S = 100
 MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""
+SIZES_KEPT_S = 600.0
+"""Sandboxes are measured again after this long, because a task of the same user can still write there."""
 
 MAX_PATH_BYTES = 4_096
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((ReadFile, ListFiles, CollectGarbage), Sender.PORT)
@@ -153,6 +157,9 @@ class FileSandbox:
         self._askers: list[Address] = []
         #: The sandboxes of ended containers that the latest collection found.
         self._ended_count = 0
+        #: The measured sizes of such sandboxes, and when they are forgotten.
+        self._sizes_bytes: dict[Path, int] = {}
+        self._sizes_until_s = 0.0
         self._stop = threading.Event()
 
     def start(self, outlet: Outlet) -> None:
@@ -245,13 +252,10 @@ class FileSandbox:
             return 0
 
     def _collect(self, message: CollectGarbage, removed: list[ContainerId], kept: list[str]) -> None:
-        """Delete expired sandboxes, oldest first. Adds successes to `removed` and failures to `kept`."""
+        """Delete expired sandboxes. Adds successes to `removed` and failures to `kept`."""
         if message.until_free_bytes:
             self._drop_caches()
-        age_ms = allowed_age_ms(max(0, message.max_age_ms), self._free())
-        newest_s = time.time() - age_ms / 1000
-        keep = _names_of(message.keep)
-        for _, path in sorted(self._older_than(newest_s, keep))[:MAX_DELETIONS]:
+        for path in itertools.islice(self._expired(message), MAX_DELETIONS):
             if self._stop.is_set():
                 break
             container = ContainerId(path.name)
@@ -265,17 +269,48 @@ class FileSandbox:
                 break
             self._stop.wait(self._pause_s)
 
-    def _older_than(self, newest_s: float, keep: set[str]) -> list[tuple[float, Path]]:
-        found, self._ended_count = [], 0
+    def _expired(self, message: CollectGarbage) -> Iterator[Path]:
+        """The sandboxes to delete: oldest first, or in the fair order if several teams have some."""
+        max_age_ms, now_s = max(0, message.max_age_ms), time.time()
+        newest_s = now_s - allowed_age_ms(max_age_ms, self._free()) / 1000
+        ended = self._ended(newest_s, _names_of(message.keep))
+        self._ended_count = len(ended)
+        old = sorted(one for one in ended if one[0] < newest_s)
+        teams = {directory_name("framework_id", name): team for name, team in message.teams.items()}
+        if not (old and teams) or len({teams.get(path.parent.name, "") for _, path in ended}) < 2:
+            return (path for _, path in old)
+        if time.monotonic() > self._sizes_until_s:
+            self._sizes_bytes, self._sizes_until_s = {}, time.monotonic() + SIZES_KEPT_S
+        sized = (
+            EndedSandbox(
+                max(0, int(1000 * (now_s - at_s))), str(path), teams.get(path.parent.name, ""), self._size(path)
+            )
+            for at_s, path in ended
+            if not self._stop.is_set()
+        )
+        return map(Path, fair_removals(sized, max_age_ms, self._free))
+
+    def _size(self, sandbox: Path) -> int:
+        """Its bytes, or its share of the inodes in bytes if that is more. An unreadable one counts as the disk."""
+        if sandbox not in self._sizes_bytes:
+            space = os.statvfs(self._work_dir)
+            size_bytes = disk_bytes = space.f_blocks * space.f_frsize
+            with contextlib.suppress(OSError):
+                if not (found := measured(str(sandbox))).incomplete:
+                    size_bytes = max(found.used_bytes, space.f_files and found.entries * disk_bytes // space.f_files)
+            self._sizes_bytes[sandbox] = size_bytes
+        return self._sizes_bytes[sandbox]
+
+    def _ended(self, newest_s: float, keep: set[str]) -> list[tuple[float, Path]]:
+        """The sandboxes of ended containers, with their last change. Removes empty directories up to `newest_s`."""
+        found = []
         for framework in _folders(sandboxes_of(self._work_dir)):
             sandboxes = _folders(framework)
             if not sandboxes:
                 _remove_if_empty(framework, newest_s)
             for sandbox in sandboxes:
                 if sandbox.name not in keep and not self._is_live(ContainerId(sandbox.name)):
-                    self._ended_count += 1
-                    if (changed_s := _last_change_s(sandbox)) < newest_s:
-                        found.append((changed_s, sandbox))
+                    found.append((_last_change_s(sandbox), sandbox))
         return found
 
 

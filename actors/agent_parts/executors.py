@@ -59,6 +59,8 @@ from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import ExecutorInfo, Status, Task
 from mesos_actor.protocol.ownership import PREEMPTION, TRUSTED, may_act_for
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.entry import Resource
+from mesos_actor.protocol.resources.ranges import canonical
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -146,10 +148,11 @@ class Executors:
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
             launch = with_access(launch, self._workload.access.enforced, framework.info.principal, secrets)
-            size = self._with_team_defaults(executor, launch.resources)
-            closed = closed_ports(owner := framework.info.principal, self._workload.access, self._settings, ctx.node)
-            ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=owner, closed_ports=closed))
-            executor.size_told = executor.total.now()
+            told = executor.size_told = self._update_of(ctx, executor)
+            owner = framework.info.principal
+            size = with_team_defaults(launch.resources, owner, self._workload.access, self._settings)
+            launch = replace(launch, closed_ports=told.closed_ports, team_name=told.team_name)
+            ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=owner))
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:
             return "The executor is being ended"
@@ -159,15 +162,26 @@ class Executors:
 
     def resize(self, ctx: Context, executor: Executor) -> None:
         """Resize the container to the total resources of the executor and its tasks, if that total has changed."""
-        size = executor.total.now()
-        if size != executor.size_told and executor.container_id in self._workload.containers:
-            executor.size_told = size
-            resources = self._with_team_defaults(executor, size[0])
-            ctx.send(CONTAINERIZER, UpdateContainer(executor.container_id, resources, size[1]))
+        if executor.container_id in self._workload.containers:
+            update = self._update_of(ctx, executor)
+            if update != executor.size_told:
+                executor.size_told = update
+                ctx.send(CONTAINERIZER, update)
 
-    def _with_team_defaults(self, executor: Executor, resources: Resources) -> Resources:
-        owner = self._workload.frameworks[executor.framework_id].info.principal
-        return with_team_defaults(resources, owner, self._workload.access, self._settings)
+    def _update_of(self, ctx: Context, executor: Executor) -> UpdateContainer:
+        """The container's present size. A team's also has the ports of the executor and its tasks."""
+        resources, limits = executor.total.now()
+        access, owner = self._workload.access, self._workload.frameworks[executor.framework_id].info.principal
+        if not (team := access.team_of(owner, executor.role)):
+            return UpdateContainer(executor.container_id, resources, limits)
+        members = (executor.info.resources, *(run.task.resources for run in executor.runs.values()))
+        if ports := canonical(one for member in members for one in member.ranges("ports")):
+            resources += Resources((Resource("ports", ranges=ports),))
+        container = executor.info.command.container
+        is_on_host = container is None or container.network == "host"
+        closed = closed_ports(owner, access, self._settings, ctx.node) if is_on_host else ()
+        resources = with_team_defaults(resources, owner, access, self._settings)
+        return UpdateContainer(executor.container_id, resources, limits, closed, team)
 
     @timer(RESIZE_TIMER)
     def on_resize_timer(self, ctx: Context, name: str) -> None:

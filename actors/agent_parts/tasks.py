@@ -182,7 +182,8 @@ class Tasks:
             access, owner = self._workload.access, framework.info.principal
             size = with_team_defaults(launch.resources, owner, access, self._settings)
             closed = closed_ports(owner, access, self._settings, ctx.node, order.tasks if task.group else ())
-            launch = replace(launch, resources=size, principal=owner, closed_ports=closed)
+            team = access.team_of(owner, role)
+            launch = replace(launch, resources=size, principal=owner, closed_ports=closed, team_name=team)
             launch = with_access(launch, access.enforced, owner, order.secrets)
         ctx.send(CONTAINERIZER, launch)
 

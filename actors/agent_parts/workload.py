@@ -20,6 +20,7 @@ from mesos_actor.actors.task_history import brief
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import UpdateContainer
 from mesos_actor.protocol.messages.history import LaunchOrigin
 from mesos_actor.protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, TaskRecord
 from mesos_actor.protocol.messages.values import (
@@ -27,7 +28,6 @@ from mesos_actor.protocol.messages.values import (
     ExecutorReport,
     FrameworkInfo,
     Task,
-    TaskLimits,
     TaskReport,
     TaskSummary,
 )
@@ -169,7 +169,7 @@ class Executor:
         #: Whether a resize is scheduled because a task has ended.
         self.shrinking = False
         #: The size last requested for its container; None if unknown since the agent started.
-        self.size_told: tuple[Resources, TaskLimits] | None = None
+        self.size_told: UpdateContainer | None = None
         #: Its tasks that have not ended; changed by `take` and `let_go` alone.
         self.runs: dict[TaskId, TaskRun] = {}
 
@@ -262,6 +262,13 @@ class Workload:
         """The containers that run, or whose sandboxes hold the group volumes of a running task."""
         runs = (entry for entry in self.containers.values() if isinstance(entry, TaskRun))
         return (*self.containers, *(run.group_container for run in runs if run.group_container))
+
+    def teams(self) -> dict[FrameworkId, str]:
+        """The team of each framework that may have sandboxes here; empty unless the access table is enforced."""
+        if not self.access.enforced:
+            return {}
+        infos = self.owners.all() | {name: framework.info for name, framework in self.frameworks.items()}
+        return {name: self.access.team_of(one.principal, min(one.roles, default="*")) for name, one in infos.items()}
 
     def serving(self) -> tuple[FrameworkId, ...]:
         """The hosted frameworks that are not leaving, at most MAX_TOLD."""

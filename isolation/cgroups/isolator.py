@@ -35,6 +35,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
 from mesos_actor.protocol.messages.values import HugePages, Statistics, TaskLimits
+from mesos_actor.protocol.validation.team_limits import default_pids
 
 MIB = 1 << 20
 WATCH_AFTER_S = 1.0
@@ -283,7 +284,7 @@ def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk |
     mem_limit = asked.mem_bytes
     if mem_limit is not None and mem_limit != UNLIMITED:
         mem_limit = max(mem_limit, MEM_MIN_BYTES)
-    pids = asked.pids if asked.pids is not None else pids_limit
+    pids = asked.pids if asked.pids is not None else default_pids(resources, launch.team_name, pids_limit)
     return Limits(
         cpus_request_milli=(resources - resources.revocable()).millicpus(),  # revocable cpus get the least weight
         cpus_limit_milli=asked.cpus_milli,

@@ -5,7 +5,7 @@ default capabilities and system call filter. It cannot gain privileges. An image
 its own mount namespace, so no mount remains on the host; if overlayfs cannot represent the image, it is copied. A
 non-root agent does all this in a user namespace that maps the container's root to the agent's user.
 
-Stored under `directory`: `images` (images/store.py), and `roots/<container>` with the container's writes to its root.
+Stored under `directory`: `images` (images/caches.py), and `roots/<container>` with the container's writes to its root.
 
 Mesos: isolators filesystem/linux, docker/runtime, volume/*, namespaces/*, linux/{capabilities,nnp,seccomp}.
 """
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -28,6 +29,7 @@ from mesos_actor.isolation.confinement.plan import (
     Volume,
     fields_of,
 )
+from mesos_actor.isolation.images.caches import ImageCaches
 from mesos_actor.isolation.images.config import ImageRun, resolve_user, run_in_image
 from mesos_actor.isolation.images.copy import copy_rootfs
 from mesos_actor.isolation.images.errors import ImageError
@@ -86,9 +88,10 @@ class RootIsolator(BaseIsolator):
         self._roots = directory / "roots"
         # A single larger image would evict all others and still exceed the limit.
         max_image_bytes = min(MAX_IMAGE_BYTES, images_max_bytes)
-        self._store = ImageStore(
-            directory / "images", max_image_bytes=max_image_bytes, unpack=unpack_apart, left_out=self._say_left_out
-        )
+        make = partial(ImageStore, max_image_bytes=max_image_bytes, unpack=unpack_apart, left_out=self._say_left_out)
+        self._caches = ImageCaches(directory / "images", make)
+        #: The store in which each container holds its image.
+        self._holds: dict[str, ImageStore] = {}
         self._volume_roots = tuple(volume_roots)
         self._confine_all = confine_all
         self._images_max_bytes = images_max_bytes
@@ -101,7 +104,7 @@ class RootIsolator(BaseIsolator):
     def start(self, watch: IsolatorContext) -> None:
         """Raises ImageError when the directory cannot be used."""
         self._watch = watch
-        self._store.open()
+        self._caches.open()
         self._roots.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def slow(self, launch: LaunchContainer) -> bool:
@@ -143,11 +146,13 @@ class RootIsolator(BaseIsolator):
         return user
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
-        image = provide(self._store, spec, self._registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
-        layers = self._store.hold(image.image_id, launch.container_id)
+        store = self._caches.of(launch.team_name)
+        image = provide(store, spec, self._registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
+        self._holds[launch.container_id] = store
+        layers = store.hold(image.image_id, launch.container_id)
         if layers is None:
             raise ImageError(f"image {spec.image!r} was collected at this very moment; launch again")
-        self._collect()
+        self._collect(store)
         run = run_in_image(as_host_user(launch).command, image.config)
         root, overlay, layers = self._rooted(layers, launch.container_id)
         who = resolve_user(
@@ -220,16 +225,17 @@ class RootIsolator(BaseIsolator):
             text = ", ".join(f"{count} {what}" for what, count in sorted(left_out.items()))
             self._watch.log("image_without", image=image, text=f"left out: {text}")
 
-    def _collect(self) -> None:
+    def _collect(self, used: ImageStore) -> None:
         """Garbage-collect images. A failure does not prevent the launch."""
         try:
-            collected = self._store.collect(self._images_max_bytes)
+            results = self._caches.collect(used, self._images_max_bytes)
         except OSError as error:
             if self._watch is not None:
                 self._watch.log("images_not_removed", level="warning", text=str(error))
             return
-        if collected.images and self._watch is not None:
-            self._watch.log("images_removed", images=", ".join(collected.images), freed_bytes=collected.freed_bytes)
+        for one in results:
+            if one.images and self._watch is not None:
+                self._watch.log("images_removed", images=", ".join(one.images), freed_bytes=one.freed_bytes)
 
     # -- common settings ----------------------------------------------------------------------------------------------
 
@@ -288,14 +294,17 @@ class RootIsolator(BaseIsolator):
     def cleanup(self, container_id: ContainerId) -> None:
         try:
             remove_all(self._own(container_id))
-            self._store.release(container_id)
+            if (store := self._holds.get(container_id)) is not None:
+                store.release(container_id)
+                del self._holds[container_id]
         except OSError as error:
             raise IsolatorError("sandbox", f"root: cannot remove {error.filename}: {error.strerror}") from None
         except InvalidInput:
             return  # an invalid id never had a root
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
-        self._store.release_others(set(kept))
+        for store in self._caches.all():
+            self._holds |= dict.fromkeys(store.release_others(set(kept)), store)
         names = {directory_name("container_id", container_id) for container_id in kept}
         return [ContainerId(name) for name in sorted(os.listdir(self._roots)) if name not in names]  # noqa: PTH208
 

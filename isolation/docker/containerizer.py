@@ -62,6 +62,7 @@ from mesos_actor.protocol.messages.containers import (
     WriteFile,
 )
 from mesos_actor.protocol.ports import Outlet, TimerHandle
+from mesos_actor.protocol.validation.team_limits import default_pids
 
 MAX_CONTAINERS = 1_000
 """Maximum tracked containers, with three threads each. Further launches fail."""
@@ -306,7 +307,8 @@ class DockerContainerizer:
         if container is None or container.exit is not None or container.orphan:
             return
         try:
-            limits = engine_update(message.resources, message.limits, self._options.pids_limit)
+            pids = default_pids(message.resources, message.team_name, self._options.pids_limit)
+            limits = engine_update(message.resources, message.limits, pids)
         except CommandError as error:
             self._outlet.log("update_refused", level="warning", container=message.container_id, text=str(error))
             return

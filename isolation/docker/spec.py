@@ -29,6 +29,7 @@ from mesos_actor.protocol.validation import capabilities
 from mesos_actor.protocol.validation.container import container_error
 from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 from mesos_actor.protocol.validation.network import BRIDGE, ports_text, published_error
+from mesos_actor.protocol.validation.team_limits import default_pids
 
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container sees its sandbox (Mesos: the same)."""
@@ -139,7 +140,9 @@ def create_parameters(
         host["SecurityOpt"] = ["no-new-privileges"]
     if init:
         host["Init"] = True
-    host |= engine_limits(launch.resources, launch.limits, pids_limit, disk)
+    host |= engine_limits(
+        launch.resources, launch.limits, default_pids(launch.resources, launch.team_name, pids_limit), disk
+    )
     if spec.dropped_capabilities:
         kept = capabilities.remaining(spec.dropped_capabilities)
         host["CapDrop"] = [name for name in capabilities.DOCKER if name not in kept]

@@ -50,3 +50,11 @@ def to_remove(
                 unused.append(diff_id)
                 left_bytes -= sizes[diff_id]
     return gone, unused, sum(sizes[diff_id] for diff_id in unused)
+
+
+def fair_level(sizes_bytes: Iterable[int], max_bytes: int) -> int:
+    """The largest size to which the larger stores must shrink so that all fit into `max_bytes` (max-min fairness)."""
+    sizes, left_bytes = sorted(sizes_bytes, reverse=True), max_bytes
+    while sizes and sizes[-1] * len(sizes) <= left_bytes:
+        left_bytes -= sizes.pop()
+    return left_bytes // len(sizes) if sizes else max_bytes

@@ -301,13 +301,14 @@ class ImageStore:
         with self._locked():
             (self._root / "holds" / directory_name("container_id", container_id)).unlink(missing_ok=True)
 
-    def release_others(self, container_ids: set[str]) -> None:
-        """After a restart, release the holds of all containers not in `container_ids`."""
-        kept = {directory_name("container_id", container_id) for container_id in container_ids}
+    def release_others(self, container_ids: set[str]) -> list[str]:
+        """After a restart, release the holds of all containers not in `container_ids`. Returns those that hold one."""
+        kept = {directory_name("container_id", container_id): container_id for container_id in container_ids}
         with self._locked():
-            for path in (self._root / "holds").iterdir():
+            for path in (holds := list((self._root / "holds").iterdir())):
                 if path.name not in kept:
                     path.unlink()
+        return [kept[path.name] for path in holds if path.name in kept]
 
     def _plan(self, image: StoredImage) -> RootfsPlan:
         layers = []

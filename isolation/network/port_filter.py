@@ -6,7 +6,7 @@ needs root. Kernel: struct bpf_sock_addr in include/uapi/linux/bpf.h.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from mesos_actor.isolation.cgroups.cgroup import CgroupError
 from mesos_actor.isolation.devices.filter import Hook, attach_program, exit_program, instruction, load, set_register
@@ -42,6 +42,8 @@ class PortsIsolator(BaseIsolator):
 
     def __init__(self, cgroup_of: Callable[[ContainerId], str]) -> None:
         self._cgroup_of = cgroup_of
+        #: The containers that may have a filter.
+        self._filtered: set[ContainerId] = set()
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         container = launch.command.container
@@ -50,14 +52,19 @@ class PortsIsolator(BaseIsolator):
         return Contribution()
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
-        """Follow the ports of an executor's tasks. After a restart of the agent, the launch has no framework and no
-        `closed_ports`, and the filter is lifted: it would refuse the ports of new tasks."""
-        if launch.framework_id:
-            self.prepare(launch, "")
-        elif launch.resources.ranges("ports"):
+        """Follow the ports of an executor's tasks. Without `closed_ports`, as after `access off`, lift the filter."""
+        if launch.closed_ports or container_id in self._filtered:
             self._attach(launch)
 
+    def cleanup(self, container_id: ContainerId) -> None:
+        self._filtered.discard(container_id)
+
+    def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
+        self._filtered.update(kept)
+        return ()
+
     def _attach(self, launch: LaunchContainer) -> None:
+        self._filtered.add(launch.container_id)
         program = program_of(ranges.subtract(launch.closed_ports, launch.resources.ranges("ports")))
         try:
             for hook in HOOKS:

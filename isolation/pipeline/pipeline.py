@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from mesos_actor.isolation.launcher.client import IDLE_S, LauncherClient
 from mesos_actor.isolation.pipeline.answers import NEVER_RAN, NOT_KNOWN, RECORD_LOST, exit_of, recovered_of, with_cause
@@ -305,7 +305,7 @@ class ProcessContainerizer:
             return
         # The launch is unknown after an agent restart, but isolators need only its resources and limits.
         before = container.launch or LaunchContainer(message.container_id, NO_FRAMEWORK, NO_COMMAND, message.resources)
-        now = replace(before, resources=message.resources, limits=message.limits)
+        now = replace(before, **asdict(message))
         if container.preparing or (now != container.launch and self._apply_update(before, now)):
             container.launch = now
 

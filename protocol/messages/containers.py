@@ -47,6 +47,8 @@ class LaunchContainer(Message, frozen=True):
     prefers_private: bool = False
     """Set for a client's container while no table is enforced: make it `private` if the host can. It then has none
     of the other restrictions of a team's container."""
+    team_name: str = ""
+    """The team whose bounds and image cache apply (`Access.team_of`); empty if none do."""
 
     @property
     def is_of_a_team(self) -> bool:
@@ -68,12 +70,15 @@ class LaunchContainer(Message, frozen=True):
 class UpdateContainer(Message, frozen=True):
     """Change a running container's resources and limits; an executor's grow and shrink with its tasks. Has no answer,
     and is ignored if the container has exited. If the new limits cannot be enforced, the container is killed with
-    limitation `update`. A memory limit below current usage is not applied. (Mesos: Containerizer::update and
-    src/slave/slave.cpp, which destroys a container that cannot be updated)"""
+    limitation `update`. A memory limit below current usage is not applied, or for a team only after a grace period.
+    (Mesos: Containerizer::update and src/slave/slave.cpp, which destroys a container that cannot be updated)"""
 
     container_id: ContainerId
     resources: Resources
     limits: TaskLimits = NO_LIMITS
+    closed_ports: tuple[tuple[int, int], ...] = ()
+    team_name: str = ""
+    """These two replace the launch's, which a restarted agent's containerizer does not know."""
 
 
 class KillContainer(Message, frozen=True):
@@ -271,6 +276,8 @@ class CollectGarbage(Message, frozen=True):
     keep: tuple[ContainerId, ...] = ()
     until_free_bytes: int = 0
     """If not 0, stop when this much is free, leaving the newest sandboxes."""
+    teams: dict[FrameworkId, str] = {}
+    """The frameworks' teams, while the access table is enforced. The team that has most then loses first."""
 
 
 class GarbageCollected(Message, frozen=True):

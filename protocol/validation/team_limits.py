@@ -16,6 +16,9 @@ MIN_MEM_BYTES: Final = 32 << 20
 MEM_PER_PORT_BYTES: Final = 8 << 20
 """Quotas and shares do not count ports, so they are tied to memory: one small task must not take all of a host's."""
 MAX_PIDS: Final = ContainerSettings().container_pids_limit
+MEM_PER_PID_BYTES: Final = 256 << 10
+"""Process ids are tied to memory too. Linux allows one thread for each 128 KiB (kernel.threads-max), so all tasks
+together get at most half."""
 MAX_IO_WEIGHT: Final = 100
 """The weight of a task that sets none."""
 MAX_RLIMITS: Final = {
@@ -48,6 +51,15 @@ def team_limits_error(task: Task, agent_pids_limit: int = 0) -> str | None:
     return _limits_error(task.resources, task.limits, max_pids)
 
 
+def default_pids(resources: Resources, team_name: str, agent_pids_limit: int) -> int:
+    """The process limit of a container that sets none. Without a team it is `agent_pids_limit`, which is not positive
+    if the agent has none."""
+    if not team_name:
+        return agent_pids_limit
+    share = max(resources.mem_bytes(), MIN_MEM_BYTES) // MEM_PER_PID_BYTES
+    return min(share, agent_pids_limit) if agent_pids_limit > 0 else share
+
+
 def _container_error(resources: Resources, limits: TaskLimits, rlimits: Sequence[RLimit], max_pids: int) -> str | None:
     for one in rlimits:
         if problem := _excess(f"rlimit {one.kind!r}", one.hard, MAX_RLIMITS.get(one.kind)):
@@ -67,11 +79,11 @@ def _limits_error(resources: Resources, limits: TaskLimits, max_pids: int) -> st
         return problem
     if problem := _excess("limit 'mem'", limits.mem_bytes, resources.mem_bytes(), " bytes"):
         return f"{problem}, or request more 'mem'"
-    return (
-        _excess("limit 'mem_swap'", limits.mem_swap_bytes, 0, " bytes")
-        or _excess("limit 'pids'", limits.pids, max_pids)
-        or _excess("limit 'io_weight'", limits.io_weight, MAX_IO_WEIGHT)
-    )
+    share = resources.mem_bytes() // MEM_PER_PID_BYTES
+    if problem := _excess("limit 'pids'", limits.pids, min(share, max_pids)):
+        return f"{problem}, or request more 'mem'" if share < max_pids else problem
+    swap_problem = _excess("limit 'mem_swap'", limits.mem_swap_bytes, 0, " bytes")
+    return swap_problem or _excess("limit 'io_weight'", limits.io_weight, MAX_IO_WEIGHT)
 
 
 def _excess(field: str, value: int | None, most: int | None, unit: str = "") -> str | None:

@@ -85,7 +85,7 @@ class KnowsTheRules(ClusterInvariant):
 
 
 class TasksRunAsGranted(KnowsTheRules):
-    """A container runs as a Unix user, and in a role, that its framework's owner was given."""
+    """A container runs as a Unix user, and in a role and a team, that its framework's owner was given."""
 
     name = "tasks-run-as-granted"
     looks_at = (*KnowsTheRules.looks_at, LaunchContainer)
@@ -104,6 +104,10 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} runs as {user!r}")
         if not (self.has_roles(owner, [entry.role], since) or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} runs in the role {entry.role!r}")
+        team = launch.team_name
+        is_own = team == f"principal {owner}" or (self.has_roles(owner, [team], since) and team != "*")
+        if launch.private and not (is_own or self.has(owner, "all", since)):
+            self.fail(f"a task of {owner!r} has the bounds and images of the team {team!r}")
 
 
 class TeamsSeeOnlyTheirOwn(KnowsTheRules):

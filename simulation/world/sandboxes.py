@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import Address, Principal
+from collections.abc import Callable, Iterator
+
+from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
 from mesos_actor.protocol.messages.listings import DirectoryEntry, FileList, ListFiles
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.sandbox_age import EndedSandbox, fair_removals
 from mesos_actor.simulation.world.containers import Survivors
 
 MAX_READ_BYTES = 256 << 10
 
 
 class FakeSandbox:
-    """The `sandbox` port over the files that `Survivors` holds."""
+    """The `sandbox` port over the files that `Survivors` holds. `free_bytes` returns the disk's free space."""
 
-    def __init__(self, survivors: Survivors) -> None:
+    def __init__(self, survivors: Survivors, free_bytes: Callable[[], int] = int) -> None:
+        self._free_bytes = free_bytes
         self._survivors = survivors
 
     def start(self, outlet: Outlet) -> None:
@@ -64,18 +68,30 @@ class FakeSandbox:
         return FileList(message.operation_id, entries, is_directory=not message.path)
 
     def _collect(self, message: CollectGarbage) -> GarbageCollected:
-        free_permille = self._survivors.free_permille
-        age_us = message.max_age_ms * 1_000 * max(0, free_permille - 100) // 900
-        oldest_us = self._outlet.now_us() - age_us
-        removed = [
-            container_id
-            for container_id, ended_us in self._survivors.ended_us.items()
-            if ended_us < oldest_us and container_id not in message.keep
-        ]
-        for container_id in removed:
+        removed = []
+        for container_id in self._fairly_expired(message) if message.teams else self._expired(message):
+            removed.append(container_id)
             del self._survivors.ended_us[container_id]
             self._survivors.written_bytes.pop(container_id, None)
             for key in [key for key in self._survivors.files if key[1] == container_id]:
                 del self._survivors.files[key]
                 self._survivors.kept_from.pop(key, None)
-        return GarbageCollected(tuple(removed), free_permille, pending=len(self._survivors.ended_us))
+        return GarbageCollected(tuple(removed), self._survivors.free_permille, pending=len(self._survivors.ended_us))
+
+    def _expired(self, message: CollectGarbage) -> list[ContainerId]:
+        age_us = message.max_age_ms * 1_000 * max(0, self._survivors.free_permille - 100) // 900
+        oldest_us = self._outlet.now_us() - age_us
+        return [name for name, at in self._survivors.ended_us.items() if at < oldest_us and name not in message.keep]
+
+    def _fairly_expired(self, message: CollectGarbage) -> Iterator[ContainerId]:
+        survivors, now_us = self._survivors, self._outlet.now_us()
+        teams = {name: message.teams.get(framework_id, "") for framework_id, name in survivors.files}
+        ended = [
+            EndedSandbox((now_us - at) // 1_000, name, teams.get(name, ""), survivors.written_bytes.get(name, 0))
+            for name, at in survivors.ended_us.items()
+            if name not in message.keep
+        ]
+        for name in fair_removals(ended, message.max_age_ms, lambda: survivors.free_permille):
+            yield ContainerId(name)
+            if 0 < message.until_free_bytes <= self._free_bytes():
+                return

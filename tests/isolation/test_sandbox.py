@@ -63,9 +63,10 @@ class Files:
         assert isinstance(answer, FileData)
         return answer
 
-    def collect(self, max_age_ms: int, *keep: ContainerId) -> set[str]:
+    def collect(self, max_age_ms: int, *keep: ContainerId, **teams: str) -> set[str]:
         async def until_told() -> Message:
-            self.port.on_message(Address("/agent"), "", Principal("local"), CollectGarbage(max_age_ms, tuple(keep)))
+            order = CollectGarbage(max_age_ms, tuple(keep), teams={FrameworkId(name): teams[name] for name in teams})
+            self.port.on_message(Address("/agent"), "", Principal("local"), order)
             while not self.answers:
                 await asyncio.sleep(0.001)
             return self.answers.pop()
@@ -255,3 +256,17 @@ def test_directory_name_never_leads_elsewhere(name: str) -> None:
 
 def test_long_names_stay_different() -> None:
     assert directory_name("id", "x" * 300 + "a") != directory_name("id", "x" * 300 + "b")
+
+
+@pytest.mark.parametrize("hides_its_size", [False, True])
+def test_the_team_that_has_most_loses_its_sandboxes_first(
+    files: Files, monkeypatch: pytest.MonkeyPatch, hides_its_size: bool
+) -> None:
+    files.make(A, age_s=60)
+    files.make(expired := ContainerId("expired"), age_s=7_200)
+    hog = Path(sandbox_of(files.work_dir, FrameworkId("hog"), B))
+    hog.joinpath(*["d"] * (101 if hides_its_size else 0)).mkdir(parents=True)
+    (hog / "waste").write_bytes(bytes(0 if hides_its_size else 4 << 20))
+    monkeypatch.setattr(files.port, "_free_permille", lambda _: 50 if hog.exists() else 1_000)
+
+    assert files.collect(3_600_000, hog="lab") == {expired, B}

@@ -134,7 +134,10 @@ def test_a_team_cannot_raise_its_scheduling_priority(kind: str, value: int, allo
 @pytest.mark.parametrize(
     ("fields", "error"),
     [
-        ({"limits": TaskLimits(pids=UNLIMITED)}, "limit 'pids' is unlimited; leave it out, or give at most 4096"),
+        ({"limits": TaskLimits(pids=UNLIMITED)}, "limit 'pids' is unlimited; leave it out, or give at most 128"),
+        ({"limits": TaskLimits(pids=129)}, "at most 128, or request more 'mem'"),
+        ({"limits": TaskLimits(pids=4_097), "resources": Resources.of(cpus=1, mem=2_048)}, "give at most 4096"),
+        ({"limits": TaskLimits(pids=4_096), "resources": Resources.of(cpus=1, mem=1_024)}, ""),
         ({"limits": TaskLimits(pids=4_097)}, "limit 'pids' is 4097"),
         ({"limits": TaskLimits(mem_bytes=UNLIMITED)}, "limit 'mem' is unlimited"),
         ({"limits": TaskLimits(mem_bytes=(32 << 20) + 1)}, "limit 'mem' is 33554433 bytes"),
@@ -146,7 +149,7 @@ def test_a_team_cannot_raise_its_scheduling_priority(kind: str, value: int, allo
         ({"resources": Resources.of(cpus=1, mem=32, ports="[1-4]")}, ""),
         ({"resources": Resources.of(cpus=1)}, "request of 'mem' is 0 bytes"),
         ({"resources": Resources.of(cpus=1, mem=31)}, "request of 'mem' is 32505856 bytes"),
-        ({"limits": TaskLimits(UNLIMITED, 32 << 20, 4_096, io_weight=100, mem_swap_bytes=0)}, ""),
+        ({"limits": TaskLimits(UNLIMITED, 32 << 20, 128, io_weight=100, mem_swap_bytes=0)}, ""),
     ],
 )
 def test_only_the_right_all_allows_limits_that_could_starve_a_host(fields: dict[str, Any], error: str) -> None:
@@ -184,3 +187,20 @@ def test_an_agent_refuses_more_processes_than_its_default() -> None:
     task = Task(TaskId("t"), SHARE, Command(("true",), user="ads"), limits=TaskLimits(pids=65))
 
     assert "at most 64" in str(ACCESS.launch_error(framework("alice", "ads"), "ads", task, pids_limit=64))
+
+
+@pytest.mark.parametrize(
+    ("principal", "role", "team"),
+    [
+        ("a", "eng/x/y", "eng"),
+        ("b", "eng/x/y", "eng/x"),
+        ("b", "*", "principal b"),
+        ("olga", "eng", ""),
+        ("cluster", "eng", ""),
+    ],
+)
+def test_a_team_is_the_highest_role_that_its_rules_give(principal: str, role: str, team: str) -> None:
+    rules = (rule("a", roles="eng/x eng"), rule("b", roles="* eng/x"), rule("olga", rights="all"))
+
+    assert Access(AccessTable(rules, True)).team_of(principal, role) == team
+    assert Access().team_of(principal, role) == ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.cgroups.cgroup import CgroupTree
 from mesos_actor.isolation.cgroups.isolator import CgroupIsolator, limits_of
@@ -58,3 +59,10 @@ def test_rate_without_the_controller_fails_the_launch(tmp_path: Path) -> None:
 
     with pytest.raises(IsolatorError, match="limits: the cgroup controllers io are not available on this agent"):
         isolator.prepare(launch(TaskLimits(io_reads=1)), "/box")
+
+
+@pytest.mark.parametrize(("team", "mem", "pids"), [("", 32, 4_096), ("lab", 32, 128), ("lab", 8_192, 4_096)])
+def test_a_teams_process_ids_follow_its_memory(team: str, mem: int, pids: int) -> None:
+    asked = replace(launch(TaskLimits()), resources=Resources.of(mem=mem), team_name=team)
+
+    assert limits_of(asked, 4_096).pids_limit == pids

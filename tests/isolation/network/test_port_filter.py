@@ -50,5 +50,7 @@ def test_a_container_binds_only_the_closed_ports_that_it_has_now() -> None:
         assert refused() == sorted(2 * [31_001, 31_003, 31_004])
         isolator.update(name, replace(launch, resources=Resources.of(ports="[31003-31004]")))
         assert refused() == sorted(2 * [31_001, 31_002])
+        isolator.update(name, replace(launch, closed_ports=()))
+        assert refused() == []
     finally:
         Path(cgroup).rmdir()

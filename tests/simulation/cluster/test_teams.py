@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections import Counter, deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 from unittest.mock import Mock, patch
 
@@ -16,6 +17,7 @@ from mesos_actor.actors.access.secret_store import SecretStore
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import client_requests
+from mesos_actor.actors.agent_parts.workload import Workload
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.specs import batch_spec
@@ -38,9 +40,11 @@ from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation, reserve
+from mesos_actor.simulation.cluster.agents import DISK_BYTES
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
 from mesos_actor.simulation.cluster.rival import Rival
+from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
 from tests.actors.job_cluster import submission, submit
@@ -138,6 +142,7 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Access, "may_use_role", lambda *_: True, "tasks-run-as-granted: .* role"),
         (Viewer, "sees", lambda *_: True, "teams-see-only-their-own"),
         (client_requests, "may_see", lambda *_: True, "teams-see-only-their-own"),
+        (Access, "team_of", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),
         (Access, "may_read", lambda *_: True, "sandboxes-are-private"),
         (Access, "has", lambda *_: True, "orders-are-authorized|nobody-acts|teams-see|sandboxes-are|tasks-run-as"),
         (SecretStore, "seal", lambda _self, _path, data: data, "secrets-stay-secret: .* Propose"),
@@ -497,3 +502,22 @@ def test_an_http_framework_is_told_which_role_it_may_use() -> None:
 
     assert b"set the role to one of: web" in b"".join(exchange.records)
     assert rows(sim, "wendy", "audit")[-1]["order"] == "Subscribe name=f roles=ads user=web"
+
+
+@pytest.mark.parametrize("knows_teams", [True, False])
+def test_a_full_disk_costs_only_the_team_that_filled_it(monkeypatch: pytest.MonkeyPatch, knows_teams: bool) -> None:
+    def writes(launch: LaunchContainer) -> Run:
+        return Run(written_bytes=DISK_BYTES // 2 if launch.principal == "wendy" else 1_000)
+
+    if not knows_teams:
+        monkeypatch.setattr(Workload, "teams", lambda _: {})
+    sim = cluster(agents=1, resources=RESOURCES, runs=writes)
+    sim.clients.ask(lambda name: ChangeAccess(name, RULES))
+    sim.run(1)
+    for owner, role in (("alice", "ads"), ("wendy", "web"), ("wendy", "web")):
+        spec = batch_spec({"name": "b", "role": role, "task": [{"name": "t", "command": ["true"]}]})
+        sim.add_framework(partial(Batch, spec), principal=owner)
+        sim.run(5)
+
+    left = list(sim.agents[0].survivors.written_bytes.values())
+    assert (1_000 in left, left.count(DISK_BYTES // 2) < 2) == (knows_teams, True)

@@ -1,0 +1,114 @@
+"""The isolator that takes back the memory and the ports of a team's custom executor after its tasks have ended.
+
+The master offers them to others at once. The executor has a grace period to free them, and is then killed if it has
+not. Mesos: the isolator network/ports kills for ports; memory limits are never lowered there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import NamedTuple
+
+import psutil
+
+from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
+from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Ending, IsolatorContext, Limitation
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.resources import ranges
+
+GRACE_S = 10.0
+"""The length of a period. A container keeps what it had at any time of the period, so it has at most two to free it."""
+
+
+class _Allowance(NamedTuple):
+    mem_bytes: int
+    closed_ports: ranges.Ranges
+
+    def joined(self, other: _Allowance) -> _Allowance:
+        """What either allows."""
+        return _Allowance(max(self.mem_bytes, other.mem_bytes), ranges.intersect(self.closed_ports, other.closed_ports))
+
+
+class ReclaimIsolator(BaseIsolator):
+    """Checks a container at the end of each period in which it was resized. `cgroup_of` returns its cgroup."""
+
+    name = "reclaim"
+
+    def __init__(self, cgroup_of: Callable[[ContainerId], Cgroup], grace_s: float = GRACE_S) -> None:
+        self._cgroup_of = cgroup_of
+        self._grace_s = grace_s
+        #: For each container with a running period: the most that it was allowed in it, and what it is allowed now.
+        self._periods: dict[ContainerId, tuple[_Allowance, _Allowance]] = {}
+        self._threads: Threads | None = None
+        self._closed = False
+
+    def start(self, watch: IsolatorContext) -> None:
+        self._watch = watch
+        self._loop = asyncio.get_running_loop()
+        self._threads = Threads(self._loop, 1, "reclaim", lambda: self._closed)
+
+    def close(self) -> None:
+        self._closed = True
+        if self._threads is not None:
+            self._threads.close()
+
+    def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
+        if not launch.team_name:
+            self._periods.pop(container_id, None)
+            return
+        closed = ranges.subtract(launch.closed_ports, launch.resources.ranges("ports"))
+        now = _Allowance(max(launch.resources.mem_bytes(), MEM_MIN_BYTES), closed)
+        if period := self._periods.get(container_id):
+            self._periods[container_id] = (period[0].joined(now), now)
+        else:
+            self._begin(container_id, now)
+
+    def ended(self, container_id: ContainerId) -> Ending:
+        self._periods.pop(container_id, None)
+        return Ending()
+
+    def _begin(self, container_id: ContainerId, allowed: _Allowance) -> None:
+        self._periods[container_id] = (allowed, allowed)
+        self._loop.call_later(self._grace_s, self._inspect, container_id)
+
+    def _inspect(self, container_id: ContainerId) -> None:
+        if self._threads is not None and not self._closed and (period := self._periods.get(container_id)):
+            cgroup = self._cgroup_of(container_id)
+            self._threads.run(lambda: _inspected(cgroup, period[0]), lambda ports: self._judge(container_id, ports))
+
+    def _judge(self, container_id: ContainerId, bound_ports: ranges.Ranges) -> None:
+        if (period := self._periods.pop(container_id, None)) is None:
+            return
+        most, now = period
+        if kept := ranges.intersect(bound_ports, most.closed_ports):
+            text = f"it still listens on port {kept[0][0]}, {self._grace_s:g} s after the end of that port's task"
+            self._watch.limit(container_id, Limitation("ports", text))
+        try:
+            memory = self._cgroup_of(container_id).node.memory
+            if memory.max is None or memory.max > most.mem_bytes:
+                memory.max = most.mem_bytes  # below the usage, the kernel kills the container
+        except OSError as error:
+            self._watch.log("memory_not_reclaimed", level="warning", container=container_id, text=str(error))
+        if most != now:
+            self._begin(container_id, now)
+
+
+def _inspected(cgroup: Cgroup, allowed: _Allowance) -> ranges.Ranges:
+    """Drop the cached pages above the allowance, which may take seconds, and return the TCP ports that the cgroup's
+    processes listen on."""
+    with contextlib.suppress(OSError):  # too little is reclaimable, or Linux is older than 5.19
+        if (excess_bytes := cgroup.node.memory.current - allowed.mem_bytes) > 0:
+            cgroup.node.write("memory.reclaim", str(excess_bytes))
+    try:
+        pids = set(cgroup.pids())
+        sockets = [one for one in psutil.net_connections() if one.pid in pids] if allowed.closed_ports else []
+    except (CgroupError, OSError, psutil.Error):
+        return ()  # the container has just ended
+    # A client's UDP socket has a port that the kernel chose, which may be among those offered.
+    serving = (one for one in sockets if one.status == psutil.CONN_LISTEN)
+    return ranges.canonical((one.laddr[1], one.laddr[1]) for one in serving if one.laddr)

@@ -1,0 +1,53 @@
+"""What a team's executor may keep after its tasks have ended, with plain files for its cgroup."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesos_actor.isolation.cgroups.cgroup import Cgroup
+from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
+from mesos_actor.isolation.pipeline.isolator import Limitation
+from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.resources.bundle import Resources
+
+NAME = ContainerId("c")
+
+
+class Watch(list[str]):
+    def limit(self, container_id: ContainerId, limitation: Limitation) -> None:
+        self.append(limitation.kind)
+
+    def log(self, event: str, level: str = "info", **fields: Any) -> None:
+        self.append(event)
+
+
+@pytest.mark.parametrize(("has_port", "kills"), [(True, []), (False, ["ports"])])
+def test_the_last_size_is_enforced_and_a_kept_port_ends_the_container(
+    tmp_path: Path, has_port: bool, kills: list[str]
+) -> None:
+    for name, content in (("cgroup.procs", os.getpid()), ("memory.current", 300 << 20), ("memory.max", 512 << 20)):
+        (tmp_path / name).write_text(f"{content}\n")
+    isolator, watch = ReclaimIsolator(lambda _: Cgroup(NAME, str(tmp_path)), grace_s=0), Watch()
+
+    async def shrink(port: int) -> None:
+        isolator.start(watch)
+        own = Resources.of(ports=f"[{port}-{port}]")
+        for size in (Resources.of(mem=512) + own, Resources.of(mem=128) + (own if has_port else Resources())):
+            closed = ((port, port),)
+            launch = LaunchContainer(NAME, FrameworkId("f"), Command(()), size, closed_ports=closed, team_name="lab")
+            isolator.update(NAME, launch)
+        while (tmp_path / "memory.max").read_text().strip() != str(128 << 20):
+            await asyncio.sleep(0.001)
+        isolator.close()
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        asyncio.run(asyncio.wait_for(shrink(server.getsockname()[1]), 30))
+    assert watch == kills

@@ -39,7 +39,7 @@ def master_keys(key_dir: Path) -> Keys:
 
 
 def rotate(key_dir: Path) -> None:
-    """Make a new cluster key, and keep the current one valid as the previous key."""
+    """Make a new cluster key and, if agents have their own keys, a new `agents.key`. The current ones stay valid."""
     keys = master_keys(key_dir)
     if keys.previous_public is not None:
         raise SecurityError("a rotation is under way; finish it with `mesos-actor keys retire` before the next")
@@ -48,13 +48,18 @@ def rotate(key_dir: Path) -> None:
     replace_file(key_dir / "previous.key", keys.secret, 0o600)
     first = keys.first_public or keys.server_public
     keys = replace(keys, previous_public=keys.server_public, previous_secret=keys.secret, first_public=first)
+    agents_public, agents_secret = zmq.curve_keypair()
+    if keys.agents_public is not None:
+        keys = replace(keys, agents_public=agents_public, previous_agents_public=keys.agents_public)
     _publish(key_dir, replace(keys, server_public=public, cluster_secret=secret))
+    if keys.agents_public is not None:
+        replace_file(key_dir / "agents.key", agents_secret, 0o600)
     replace_file(key_dir / "cluster.key", secret, 0o600)
 
 
 def retire(key_dir: Path) -> None:
-    """End the validity of the previous key."""
-    _publish(key_dir, replace(master_keys(key_dir), previous_public=None, previous_secret=None))
+    """End the validity of the previous keys."""
+    _publish(key_dir, master_keys(key_dir).without_previous())
     _remove(key_dir / "previous.key")
 
 
@@ -62,6 +67,8 @@ def create_agent_key(key_dir: Path, host: str, target: Path) -> None:
     """Make the key directory `target` for the agents that advertise `host`, and admit its key in `key_dir`, in place of
     that host's earlier key."""
     keys = master_keys(key_dir)
+    if keys.agents_public is not None and keys.agents_secret is None:
+        raise SecurityError(f"a rotation in {key_dir} has stopped halfway; run `mesos-actor keys rotate` again")
     _prepare(host, target)
     if keys.agents_secret is None:
         public, secret = zmq.curve_keypair()
@@ -137,7 +144,12 @@ def _publish(key_dir: Path, keys: Keys) -> None:
     """Write `cluster.pub`. It carries the keys of the secrets to the masters, so a rotation copies only this file."""
     from nacl.public import PublicKey, SealedBox
 
-    others = ((b"previous", keys.previous_public), (b"agents", keys.agents_public), (b"first", keys.first_public))
+    others = (
+        (b"previous", keys.previous_public),
+        (b"agents", keys.agents_public),
+        (b"previous-agents", keys.previous_agents_public),
+        (b"first", keys.first_public),
+    )
     lines = [keys.server_public, *(b"%b %b" % (name, key) for name, key in others if key is not None)]
     for one in keys.masters:
         sealed = SealedBox(PublicKey(z85.decode(one.public))).encrypt(b"".join(keys.sealing_keys))

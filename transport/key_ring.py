@@ -37,6 +37,8 @@ class KeyRing:
         self.keys = keys
         self._report_bad = report_bad
         self._stamp: list[object] = []
+        #: The cluster's key with which a peer was seen to listen.
+        self._in_use = b""
         if keys.published is not None:
             self.refresh()
 
@@ -55,7 +57,16 @@ class KeyRing:
                     self.keys = with_published(before, published)
             except SecurityError as error:
                 self._report_bad(error)
+            self.note_listener(self._in_use)
         return self.keys != before
+
+    def note_listener(self, public_key: bytes) -> bool:
+        """Learn from the key that a dialled peer has proved, and return whether the keys have changed. A peer listens
+        with the cluster's new key only after the previous one was retired, so that ends the rotation here too."""
+        if public_key != self.keys.server_public or self.keys.previous_public is None:
+            return False
+        self._in_use, self.keys = public_key, self.keys.without_previous()
+        return True
 
     def is_cluster(self, public_key: bytes) -> bool:
         """Whether this is a valid key of the cluster or of a master."""
@@ -73,8 +84,8 @@ class KeyRing:
             # A peer that listens with the previous key may not know the new one yet.
             secret = keys.previous_secret or keys.secret
             found.append(Handshake(keys.previous_public, CLUSTER, zmq.curve_public(secret), secret))
-        if may_be_agent and keys.agents_public is not None:
-            found.append(Handshake(keys.agents_public, agent_at(node), keys.public, keys.secret))
+        for public in filter(None, (keys.agents_public, keys.previous_agents_public) if may_be_agent else ()):
+            found.append(Handshake(public, agent_at(node), keys.public, keys.secret))
         return found + [way for listed, way in masters if listed != host]  # a host may have several names
 
 

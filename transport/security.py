@@ -90,6 +90,12 @@ class Keys(msgspec.Struct, frozen=True):
     """This master's own key."""
     published: Path | None = None
     """For a process without a key directory: a file like `cluster.pub` that overrides the public keys if it exists."""
+    previous_agents_public: bytes | None = None
+    """During a rotation, the former `agents_public`."""
+
+    def without_previous(self) -> Keys:
+        """These keys after the end of a rotation."""
+        return replace(self, previous_public=None, previous_secret=None, previous_agents_public=None)
 
     @property
     def listener_secret(self) -> bytes | None:
@@ -232,6 +238,8 @@ def _master_keys(key_dir: Path) -> Keys:
         return keys
     keys = with_published(keys, published)
     if public == keys.previous_public:  # a rotation, or the copy of its files, has stopped halfway
+        if keys.previous_agents_public is not None:  # both stay valid, and the next rotation keeps the one in use
+            keys = replace(keys, agents_public=keys.previous_agents_public, previous_agents_public=keys.agents_public)
         return replace(keys, server_public=public, previous_public=None)
     if keys.server_public != public:
         raise SecurityError(f"{published} is not the public half of cluster.key: copy both from one master")
@@ -260,6 +268,7 @@ def with_published(keys: Keys, path: Path) -> Keys:
         server_public=_checked_key(path, current.strip()),
         previous_public=named.get(b"previous"),
         agents_public=named.get(b"agents"),
+        previous_agents_public=named.get(b"previous-agents"),
         first_public=named.get(b"first"),
         masters=tuple(masters),
     )

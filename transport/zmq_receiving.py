@@ -72,6 +72,8 @@ class ReceivingHalf(IntakePart):
             return
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             dialled.up = True
+            if self._ring and dialled.handshake and self._ring.note_listener(dialled.handshake.server_public):
+                self._loop.call_soon(self._review_keys)
             if link.path is None:
                 link.path = dialled
                 if not link.batches:

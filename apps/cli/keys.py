@@ -39,10 +39,12 @@ def rotate(key_dir: KeyDir = "") -> None:
     from mesos_actor.transport import key_files
 
     key_files.rotate(directory := _directory(key_dir))
+    has_agents = key_files.master_keys(directory).agents_public is not None
+    agents = "   Then copy agents.key to the agents that have their own keys.\n" if has_agents else ""
     print(
         f"{directory} has a new cluster key, and the previous one is still valid. Next:\n"
         "1. Copy the directory to all hosts that have cluster.key, and cluster.pub to other hosts and to clients.\n"
-        "2. Run: mesos-actor keys retire"
+        f"{agents}2. Run: mesos-actor keys retire"
     )
 
 
@@ -63,9 +65,15 @@ def retire(
     if not force:
         cluster = (masters, key_dir, False, timeout)
         agents = [row["address"] for row in query(*cluster, "agents", {"state": "active"})]
-        nodes = list(dict.fromkeys(map(node_of, (*credentials(masters, key_dir)[0], *agents))))
-        if old := asyncio.run(_without_new_key(nodes, keys, timeout)):
+        of_masters = list(map(node_of, credentials(masters, key_dir)[0]))
+        nodes = list(dict.fromkeys((*of_masters, *map(node_of, agents))))
+        old, silent = asyncio.run(_without_new_key(nodes, keys, timeout))
+        if old:
             fail(f"{len(old)} processes do not know the new key yet; copy the files to {', '.join(old[:MAX_LISTED])}")
+        if down := ", ".join(node for node in of_masters if node in silent):
+            fail(
+                f"the master {down} would go on admitting the previous key; start it with the new files, or use --force"
+            )
         if secrets := query(*cluster, "secrets", {"key": "previous"}):
             fail(f"{len(secrets)} secrets are not encrypted with the new key yet; try again in a moment")
     key_files.retire(directory)
@@ -75,15 +83,17 @@ def retire(
     )
 
 
-async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> list[Node]:
-    """The nodes that refuse the cluster's new key."""
+async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> tuple[list[Node], set[Node]]:
+    """The nodes that refuse the cluster's new key or listen with the previous `agents.key`, and the silent ones."""
     import zmq
+    from msgspec.structs import replace
 
     from mesos_actor.transport.key_ring import Handshake, KeyRing
     from mesos_actor.transport.settings import TransportSettings
     from mesos_actor.transport.zmq_sockets import Dialled
 
-    loop, room, ring = asyncio.get_running_loop(), asyncio.Semaphore(PROBES_AT_ONCE), KeyRing(keys, print)
+    usable, silent = replace(keys, previous_agents_public=None), set[Node]()
+    loop, room, ring = asyncio.get_running_loop(), asyncio.Semaphore(PROBES_AT_ONCE), KeyRing(usable, print)
 
     numbers = itertools.count()
 
@@ -103,6 +113,7 @@ async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> l
             for way in ring.handshakes(node, may_be_agent=True):
                 event = await outcome(node, way._replace(public=keys.public, secret=keys.secret))
                 if event is None:
+                    silent.add(node)
                     print(f"{node} does not answer; it needs the new files before it starts again")
                 if event in (None, zmq.EVENT_HANDSHAKE_SUCCEEDED):
                     return False
@@ -114,7 +125,7 @@ async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> l
 
     with zmq.Context() as context:
         found = await asyncio.gather(*(refuses(node) for node in nodes))
-    return [node for node, is_old in zip(nodes, found, strict=True) if is_old]
+    return [node for node, is_old in zip(nodes, found, strict=True) if is_old], silent
 
 
 def agent(

@@ -127,8 +127,9 @@ def test_a_master_with_its_own_key_revokes_agents_but_not_masters(own: Path) -> 
     assert [path.stem for path in (master / "authorized").iterdir()] == [HOST]
 
 
-@pytest.mark.parametrize("steps", [0, 1, 2])
+@pytest.mark.parametrize("steps", [0, 1, 2, 3])
 def test_an_interrupted_rotation_leaves_the_old_key(own: Path, monkeypatch: pytest.MonkeyPatch, steps: int) -> None:
+    key_files.create_agent_key(own, HOST, own.parent / "agent")
     before, done = load_keys(own), list[Path]()
 
     def interrupted(path: Path, content: bytes, mode: int) -> None:
@@ -144,6 +145,7 @@ def test_an_interrupted_rotation_leaves_the_old_key(own: Path, monkeypatch: pyte
     assert load_keys(own).cluster_secrets == before.cluster_secrets
     key_files.rotate(own)
     assert load_keys(own).previous_secret == before.secret
+    assert load_keys(own).previous_agents_public == before.agents_public != load_keys(own).agents_public
     with pytest.raises(SecurityError, match="under way"):
         key_files.rotate(own)
 
@@ -192,3 +194,37 @@ def test_a_key_that_is_revoked_between_handshake_and_first_frame_gets_nothing(wo
         assert heard_as(world, world.end(keys), master) == ""
         silent.send(empty_frame(world.end(None).node, Outgoing(1)))
         world.run_until(lambda: master.transport.counters["refused.revoked"] == 1)
+
+
+def test_a_rotation_replaces_the_key_with_which_agents_listen(world: ZmqWorld, own: Path) -> None:
+    key_files.create_agent_key(own, HOST, agent := own.parent / "agent")
+    stolen = Path(shutil.copytree(agent, own.parent / "stolen"))
+    key_files.rotate(own)
+    for directory in (agent, stolen):
+        shutil.copy(own / "cluster.pub", directory)
+    honest, thief = world.listening(load_keys(agent)), world.listening(load_keys(stolen))
+
+    def reached() -> list[str]:
+        return [heard_as(world, world.end(load_keys(own)), one, "agent") for one in (honest, thief)]
+
+    assert reached() == ["cluster", "cluster"]
+    shutil.copy(own / "agents.key", agent)
+    world.run_until(lambda: honest.transport.keys != thief.transport.keys and honest.transport.keys == load_keys(agent))
+    key_files.retire(own)
+    assert reached() == ["cluster", ""]
+
+
+def test_a_process_that_missed_the_retirement_learns_of_it_from_a_peer(world: ZmqWorld, own: Path) -> None:
+    stolen = load_keys(Path(shutil.copytree(own, own.parent / "stolen")))
+    key_files.rotate(own)
+    late = world.listening(load_keys(Path(shutil.copytree(own, own.parent / "late"))))
+    assert heard_as(world, late, world.listening(load_keys(own.parent / "late"))) == "cluster"
+    thief = world.end(stolen)
+    assert heard_as(world, thief, late) == "cluster"
+
+    key_files.retire(own)
+    heard_as(world, late, world.listening(load_keys(own)))
+    world.run_until(lambda: late.node in thief.lost)
+    (own.parent / "late" / "cluster.pub").touch()  # reading the stale files again changes nothing
+    knowing_the_new = world.end(Keys(load_keys(own).public, stolen.public, stolen.secret))
+    assert [heard_as(world, one, late) for one in (knowing_the_new, world.end(load_keys(own)))] == ["", "cluster"]

@@ -89,6 +89,7 @@ JOINS = {
     "pipeline/fetch._real_path": "a number in /proc",
     "pipeline/fetch.read_if_regular": "a number in /proc",
     "pipeline/downloads._reopened": "a number in /proc",
+    "images/caches.of": "a digest of the team's name",
     "images/registry.__init__": "a URL",
     "images/registry._manifest": "a URL",
     "images/registry._config": "a URL",

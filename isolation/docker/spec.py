@@ -140,9 +140,8 @@ def create_parameters(
         host["SecurityOpt"] = ["no-new-privileges"]
     if init:
         host["Init"] = True
-    host |= engine_limits(
-        launch.resources, launch.limits, default_pids(launch.resources, launch.team_name, pids_limit), disk
-    )
+    pids = default_pids(launch.resources, launch.team_name, pids_limit)
+    host |= engine_limits(launch.resources, launch.limits, pids, disk)
     if spec.dropped_capabilities:
         kept = capabilities.remaining(spec.dropped_capabilities)
         host["CapDrop"] = [name for name in capabilities.DOCKER if name not in kept]

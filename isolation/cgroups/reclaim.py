@@ -11,8 +11,6 @@ import contextlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-import psutil
-
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
 from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Ending, IsolatorContext, Limitation
@@ -101,6 +99,8 @@ class ReclaimIsolator(BaseIsolator):
 def _inspected(cgroup: Cgroup, allowed: _Allowance) -> ranges.Ranges:
     """Drop the cached pages above the allowance, which may take seconds, and return the TCP ports that the cgroup's
     processes listen on."""
+    import psutil  # an idle agent does not load it
+
     with contextlib.suppress(OSError):  # too little is reclaimable, or Linux is older than 5.19
         if (excess_bytes := cgroup.node.memory.current - allowed.mem_bytes) > 0:
             cgroup.node.write("memory.reclaim", str(excess_bytes))

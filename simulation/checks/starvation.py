@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.policy import policy_of
+from mesos_actor.actors.allocator.quota_rules import has_no_room
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.allocator.vectors import Vector
 from mesos_actor.actors.master import Master
@@ -91,12 +92,15 @@ class _AmongTeams(ClusterInvariant):
         """Check the leader's state."""
 
 
-def _wanting(state: AllocatorState, other_than: str, agent: str, vector: Vector) -> Iterator[RoleMember]:
-    """The clients outside a top-level role that wait for `vector`, without constraints, gang or filter."""
+def _wanting(
+    master: Master, state: AllocatorState, other_than: str, agent: str, vector: Vector
+) -> Iterator[RoleMember]:
+    """The clients outside a top-level role that wait for `vector`, without constraints, gang, filter or offer."""
     for client in state.waiting:
         if client.top_role == other_than or client.wanted is None or agent in client.filters:
             continue
-        if client.wanted.fits(vector) and not any(one.gang or one.constraints for one in client.wanted.demands):
+        is_plain = not any(one.gang or one.constraints for one in client.wanted.demands)
+        if is_plain and client.wanted.fits(vector) and not master.offers.count_of(client.framework_id):
             yield client
 
 
@@ -118,9 +122,9 @@ class WideHoldsYield(_AmongTeams):
         known, self._since_us = self._since_us, {}
         for pool, claim in state.claims.items():
             if widths[claim.client] * master.cluster.access.team_count > len(state.agents) and not state.prioritized:
-                for client in _wanting(state, claim.client.top_role, pool.agent_id, pool.unreserved_vector()):
+                for client in _wanting(master, state, claim.client.top_role, pool.agent_id, pool.unreserved_vector()):
                     is_new = client.top_role not in self._holders and not any(state.tree.roles[client.top_role].amounts)
-                    if is_new and not state.quotas:
+                    if is_new and not state.quotas and not has_no_room(client, state.kinds.zero):
                         self._since_us[client] = known.get(client, now_us)
         for client, since_us in self._since_us.items():
             if now_us - since_us > (settings.hold_timeout_ms + settings.demand_patience_ms) * 1_000 + SLACK_US:
@@ -146,7 +150,11 @@ class IdleOffersAreBounded(_AmongTeams):
         for one in master.offers.all():
             offer, vector = one.offer, state.kinds.vector(one.offer.resources.unreserved())
             is_old = self.sim.world.now_us - (one.expires_us - master.offers.timeout_us) >= SECOND_US
-            if is_old and all(vector[:2]) and any(_wanting(state, lineage(offer.role)[0], offer.agent_id, vector)):
+            if (
+                is_old
+                and all(vector[:2])
+                and any(_wanting(master, state, lineage(offer.role)[0], offer.agent_id, vector))
+            ):
                 watched = known.pop(offer.offer_id, None) or (one, set(), self._tasks(master, one.framework_id))
                 watched[1].add(self._count)
                 self._watched[offer.offer_id] = watched

@@ -57,8 +57,11 @@ class LaunchContainer(Message, frozen=True):
 
     @property
     def team(self) -> str:
-        """The principal among which a containerizer shares its bounds; without the access table, all are LOCAL."""
-        return self.principal if self.is_of_a_team else LOCAL
+        """The team, or else the principal, for which a containerizer's shared bounds count the container; without the
+        access table, all are LOCAL."""
+        if not self.is_of_a_team:
+            return LOCAL
+        return f"@{self.team_name}" if self.team_name else self.principal  # a role may have a trusted principal's name
 
     @property
     def tenant(self) -> str:

@@ -6,6 +6,7 @@ from collections import Counter
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from mesos_actor.actors.allocator.demand import Wanted
 from mesos_actor.actors.allocator.suitability import Suitability
@@ -15,11 +16,12 @@ from mesos_actor.isolation.cgroups.isolator import without_other_huge_pages
 from mesos_actor.isolation.cgroups.limits import Limits
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.fair_bounds import evicted, is_full_for
-from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role, TaskId
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.clients import KillByOperator
+from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.events import ClusterEvent, newest_events
-from mesos_actor.protocol.messages.values import Demand, HugePages
+from mesos_actor.protocol.messages.values import Command, Demand, HugePages
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.protocol.test_access import rule
 
@@ -61,6 +63,12 @@ def test_a_flood_of_kills_leaves_room_for_others() -> None:
     assert sum(put("eve", number) for number in range(MAX_ORDERS // 2 + 1)) == MAX_ORDERS // 2
     assert not put("mallory", 0)
     assert put("ann", 0)
+
+
+def test_a_containerizer_counts_the_keys_of_a_team_together() -> None:
+    launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), Command(("true",)), Resources(), private=True)
+
+    assert {replace(launch, principal=name, team_name="lab").team for name in ("eve", "mallory")} == {"@lab"}
 
 
 def test_a_private_launch_has_only_the_huge_pages_that_it_names() -> None:

@@ -276,7 +276,7 @@ class FileSandbox:
         ended = self._ended(newest_s, _names_of(message.keep))
         self._ended_count = len(ended)
         old = sorted(one for one in ended if one[0] < newest_s)
-        teams = {directory_name("framework_id", name): team for name, team in message.teams.items()}
+        teams = {directory: team for name, team in message.teams.items() for directory in _names_of((name,))}
         if not (old and teams) or len({teams.get(path.parent.name, "") for _, path in ended}) < 2:
             return (path for _, path in old)
         if time.monotonic() > self._sizes_until_s:
@@ -314,11 +314,11 @@ class FileSandbox:
         return found
 
 
-def _names_of(containers: Iterable[ContainerId]) -> set[str]:
+def _names_of(ids: Iterable[str]) -> set[str]:
     names = set()
-    for container in containers:
+    for one in ids:
         with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
-            names.add(directory_name("keep", container))
+            names.add(directory_name("id", one))
     return names
 
 

@@ -164,7 +164,7 @@ class ProcessorsIsolator(BaseIsolator):
                     "spawn", f"{container_id}: did not die within {CLEANUP_S:g} s, keeps its processors"
                 )
             self._release(container_id)
-            if self._narrow:
+            if self._narrow and "cpuset" in self._tree.controllers:
                 self._spread()
         except CgroupError as error:
             raise IsolatorError("spawn", str(error)) from None

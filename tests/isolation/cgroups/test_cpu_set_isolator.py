@@ -216,3 +216,14 @@ def test_whoever_comes_while_others_pin_is_kept_off(tmp_path: Path) -> None:
     held = [host.cpus(container_id) for container_id in pinned[1::2]]
     assert held == [f"{4 * number + 2}-{4 * number + 3}" for number in range(10)]
     assert left == {",".join([*(f"{4 * number}-{4 * number + 1}" for number in range(10)), "40-63"])}
+
+
+def test_a_tree_without_the_controller_is_cleaned_up_while_others_run(tmp_path: Path) -> None:
+    host = Host(tmp_path)
+    host.tree = CgroupTree(host.tree.directory, ("cpu",))
+    host.restart()
+    Path(host.tree.of(A).directory).mkdir()
+    host.isolator.started(A, 1)
+
+    host.isolator.cleanup(B)
+    assert list(Path(host.tree.of(A).directory).iterdir()) == []

@@ -18,6 +18,7 @@ from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import client_requests
 from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.actors.framework import executor_task
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.specs import batch_spec
@@ -49,6 +50,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
 from tests.actors.job_cluster import submission, submit
 from tests.protocol.test_access import rule
+from tests.simulation.workloads import One, Worker, worker
 
 RULES = (
     rule("@ads", members="alice bob", users="ads", roles="ads"),
@@ -521,3 +523,19 @@ def test_a_full_disk_costs_only_the_team_that_filled_it(monkeypatch: pytest.Monk
 
     left = list(sim.agents[0].survivors.written_bytes.values())
     assert (1_000 in left, left.count(DISK_BYTES // 2) < 2) == (knows_teams, True)
+
+
+def test_a_teams_executor_has_the_ports_of_its_tasks() -> None:
+    class OfAds(One):
+        roles = ("ads",)
+
+    sim = cluster(agents=1, resources=RESOURCES)
+    sim.clients.ask(lambda name: ChangeAccess(name, RULES))
+    sim.add_executor("w", Worker)
+    sim.run(1)
+    task = executor_task("t", worker("w"), Resources.of(cpus=1, mem=64, ports="[31003-31003]"))
+    mine = sim.add_framework(lambda: OfAds(task), principal="alice")
+    sim.until(lambda: bool(mine.states("t")), 10)
+
+    (container,) = sim.agents[0].survivors.containers.values()
+    assert container.launch.resources.ranges("ports") == ((31_003, 31_003),)

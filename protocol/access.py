@@ -154,12 +154,14 @@ class Access:
         return self.has(principal, right) and self.may_see(principal, framework)
 
     def team_of(self, principal: str, role: str) -> str:
-        """The team among which a host shares its bounds, for the principal's work in `role`: the highest role of its
-        rules that includes `role`, else the principal alone. Empty without a table, and with the right `all`."""
+        """The team of the principal's work in `role`: the top-level role, or in the role `*` the principal's own team.
+        A principal without one is a team by itself. Empty without a table, and with the right `all`."""
         if not self.enforced or self.has(principal, "all"):
             return ""
-        including = (own for own in self.grant(principal).roles if f"{role}/".startswith(f"{own}/"))
-        return min(set(including) - {DEFAULT_ROLE}, default=f"principal {principal}")  # no role has a space
+        if role != DEFAULT_ROLE:
+            return role.partition("/")[0]
+        home = self._teams.get(principal, "").removeprefix(GROUP_PREFIX)
+        return home or f"principal {principal}"  # no role has a space
 
     def _covers(self, principal: str, role: str) -> bool:
         return any(role == own or role.startswith(f"{own}/") for own in self.grant(principal).roles)

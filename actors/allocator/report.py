@@ -43,7 +43,7 @@ def explain(state: AllocatorState, framework: FrameworkId, now_us: int) -> list[
             if reason not in _GENERAL and (unmet := suitability.exclusion(wanted, pool.agent_id)):
                 reason, text = "constraint", unmet
             if reason == "share" and ranges.is_outranked(known.clients[role]):
-                reason, text = "priority", "it is open to the framework; its team's higher priorities go first"
+                reason, text = "priority", "it is open to the framework; higher priorities in its role go first"
             elif reason == "share" and known.clients[role].top_role in state.last_teams:
                 text = "it is open to the framework; its team goes last, because its offers kept other teams waiting"
             refusals.append(Refusal(pool.agent_id, role, reason, text))

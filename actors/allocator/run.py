@@ -24,7 +24,7 @@ of waiting frameworks. Starving frameworks go first, longest wait first. The fac
 run and N frameworks, even a fair turn comes only every N runs."""
 
 MAX_OUTRANKING = 8
-"""Waiting clients of one team that can keep its clients of lower priority from an agent."""
+"""Waiting clients of one priority group that can keep its clients of lower priority from an agent."""
 
 PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are first removed from the order."""
@@ -149,7 +149,7 @@ class _Run:
         return place_gang(self.state, client, client.wanted)
 
     def _yields(self, client: RoleMember, pool: AgentPool) -> bool:
-        """Whether a client of higher priority in the same team could use the agent. The turn then passes to the next
+        """Whether a client of higher priority in the same group could use the agent. The turn then passes to the next
         in the order, so the team gains nothing against others."""
         state = self.state
         return any(
@@ -157,7 +157,7 @@ class _Run:
             and peer.entry is not None
             and not isinstance(state.offer_for(peer, pool), str)
             and not state.suitability.exclusion(peer.wanted, pool.agent_id)
-            for peer in self.ranks.get(state.team_of(client), ())
+            for peer in self.ranks.get(state.priority_group(client), ())
         )
 
     def finish(self, candidates: list[AgentPool]) -> None:
@@ -191,10 +191,10 @@ class _Run:
 
 
 def _ranks(state: AllocatorState) -> dict[Hashable, list[RoleMember]]:
-    """Team -> its waiting clients with the highest priorities. Gangs are left out: one agent is of no use to them."""
+    """Group -> its waiting clients with the highest priorities. Gangs are left out: one agent is of no use to them."""
     ranks: dict[Hashable, list[RoleMember]] = {}
     for client in sorted(state.waiting, key=state.priority_of, reverse=True):
-        peers = ranks.setdefault(state.team_of(client), [])
+        peers = ranks.setdefault(state.priority_group(client), [])
         if len(peers) < MAX_OUTRANKING and client.wanted is not None and not client.wanted.is_gang:
             peers.append(client)
     return ranks

@@ -96,7 +96,7 @@ class AllocatorState:
     def priority_of(self, client: RoleMember) -> int:
         return self.frameworks[client.framework_id].priority
 
-    def team_of(self, client: RoleMember) -> Hashable:
+    def priority_group(self, client: RoleMember) -> Hashable:
         """The clients among which priorities count: those of a role if its use is restricted, and otherwise those of
         one principal in a role. So nobody gains against another team by choosing a high priority."""
         if client.role != "*" and self.are_roles_teams():
@@ -104,20 +104,20 @@ class AllocatorState:
         return client.role, self.frameworks[client.framework_id].principal
 
     def outranks(self, client: RoleMember, other: RoleMember) -> bool:
-        """Whether `client` has a higher priority than `other`, in the same team."""
-        return self.priority_of(client) > self.priority_of(other) and self.team_of(client) == self.team_of(other)
+        """Whether `client` has a higher priority than `other`, in the same priority group."""
+        return self.priority_of(client) > self.priority_of(other) and self.priority_group(client) == self.priority_group(other)
 
     def priority_ranges(self, unplaceable: Container[RoleMember] = ()) -> PriorityRanges:
-        """The priorities of each team as they are now. This visits every client, unless there are no priorities.
+        """The priorities of each group as they are now. This visits every client, unless there are no priorities.
         The clients in `unplaceable` do not count as waiting."""
         lowest: dict[Hashable, int] = {}
         highest: dict[Hashable, int] = {}
         for client in self.tree.clients() if self.prioritized else ():
-            team, priority = self.team_of(client), self.priority_of(client)
+            group, priority = self.priority_group(client), self.priority_of(client)
             if client.holds:
-                lowest[team] = min(priority, lowest.get(team, priority))
+                lowest[group] = min(priority, lowest.get(group, priority))
             if client in self.waiting and client not in unplaceable:
-                highest[team] = max(priority, highest.get(team, priority))
+                highest[group] = max(priority, highest.get(group, priority))
         return PriorityRanges(self, lowest, highest)
 
     def is_useful(self, client: RoleMember, vector: Vector) -> bool:
@@ -335,18 +335,18 @@ class AllocatorState:
 
 
 class PriorityRanges(NamedTuple):
-    """By team: the lowest priority that holds resources, and the highest that waits."""
+    """By priority group: the lowest priority that holds resources, and the highest that waits."""
 
     state: AllocatorState
     lowest: dict[Hashable, int]
     highest: dict[Hashable, int]
 
     def outranks_a_holder(self, client: RoleMember) -> bool:
-        """Whether a client of lower priority in its team holds resources."""
+        """Whether a client of lower priority in its group holds resources."""
         priority = self.state.priority_of(client)
-        return priority > self.lowest.get(self.state.team_of(client), priority)
+        return priority > self.lowest.get(self.state.priority_group(client), priority)
 
     def is_outranked(self, client: RoleMember) -> bool:
-        """Whether a client of higher priority in its team waits."""
+        """Whether a client of higher priority in its group waits."""
         priority = self.state.priority_of(client)
-        return priority < self.highest.get(self.state.team_of(client), priority)
+        return priority < self.highest.get(self.state.priority_group(client), priority)

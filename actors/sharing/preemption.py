@@ -155,10 +155,10 @@ class Preemption:
         planner, needs = Planner(self.state, client, evicts=True), self._needs(client, MAX_PLANNED_TASKS)
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
-        team, is_guaranteed = self.state.team_of(client), any(planner.is_guaranteed(need.shape) for need in justified)
+        group_of, is_guaranteed = self.state.priority_group, any(planner.is_guaranteed(one.shape) for one in justified)
         holds = (one for one in self.efforts.values() if one.is_hold and justified)
         yielding = {
-            pool for one in holds if is_guaranteed or self.state.team_of(one.client) == team for pool in one.claims
+            pool for one in holds if is_guaranteed or group_of(one.client) == group_of(client) for pool in one.claims
         }
         sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
         if not sites:

@@ -108,7 +108,7 @@ class Sites:
 
     def _tasks(self, client: RoleMember, agent: AgentEntry, evicts: bool) -> list[Holding]:
         """The tasks in the order in which they are chosen: those that are ending, and then the youngest of those with
-        the fewest losses. Priorities only reorder the tasks of one team, so that a high priority does not shift the
+        the fewest losses. Priorities only reorder the tasks of one group, so that a high priority does not shift the
         loss to another team."""
         frameworks = self._cluster.frameworks
         pods: dict[TaskEntry, list[TaskEntry]] = {}
@@ -130,10 +130,10 @@ class Sites:
             else:
                 by_age.append(self._with_losses(client, agent, holding))
         by_age.sort(key=lambda one: one.losses)
-        teams: dict[Hashable, list[Holding]] = {}
+        groups: dict[Hashable, list[Holding]] = {}
         for holding in sorted(by_age, key=lambda one: self._state.priority_of(one.client))[::-1]:
-            teams.setdefault(self._state.team_of(holding.client), []).append(holding)
-        return ending + [teams[self._state.team_of(holding.client)].pop() for holding in by_age]
+            groups.setdefault(self._state.priority_group(holding.client), []).append(holding)
+        return ending + [groups[self._state.priority_group(holding.client)].pop() for holding in by_age]
 
     def _with_losses(self, client: RoleMember, agent: AgentEntry, holding: Holding) -> Holding:
         if not self._repeated or isinstance(holding.subject, str):

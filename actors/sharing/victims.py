@@ -5,7 +5,7 @@ A task may be preempted for one of two reasons, and neither can apply in both di
 - Guarantee: the waiting task is within a guarantee of its role. The victim is outside that role, and is above every
   guarantee that it does not share with the waiting task. It is not protected (repeated_victims.py), unless it holds a
   resource of which too little is free for the guarantees: it then cannot start again while that lasts.
-- Priority: the victim belongs to the same team, and has a lower priority.
+- Priority: the victim is in the same priority group, and has a lower priority.
 
 While it plans, the planner charges its decisions to the allocator's quota accounts, and takes all of that back at the
 end. So each decision sees the quotas as the earlier ones would leave them.
@@ -141,11 +141,12 @@ class Planner:
         yield from ((site, True) for site in sorted(costs, key=costs.__getitem__))
 
     def _cost(self, victims: list[Holding]) -> tuple[int, int, int, int]:
-        """Lower is better: a low priority in the client's own team, few earlier losses, few kills, and young tasks."""
+        """Lower is better: a low priority in the client's own group, few earlier losses, few kills, and young tasks."""
         state = self._state
         killed = [one for one in victims if not (one.is_ending or isinstance(one.subject, str))]
         tasks = [(one.client, one.subject.number if isinstance(one.subject, TaskEntry) else 0) for one in killed]
-        own = [state.priority_of(one) for one, _ in tasks if state.team_of(one) == state.team_of(self._client)]
+        group = state.priority_group(self._client)
+        own = [state.priority_of(one) for one, _ in tasks if state.priority_group(one) == group]
         losses, oldest = sum(one.losses for one in killed), min((number for _, number in tasks), default=0)
         return max(own, default=-(1 << 30)), losses, len(tasks), -oldest
 

@@ -105,7 +105,8 @@ class TasksRunAsGranted(KnowsTheRules):
         if not (self.has_roles(owner, [entry.role], since) or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} runs in the role {entry.role!r}")
         team = launch.team_name
-        is_own = team == f"principal {owner}" or (self.has_roles(owner, [team], since) and team != "*")
+        teams = {role.partition("/")[0] for rule in self.rules(owner, since) for role in rule.roles} - {"*"}
+        is_own = team == f"principal {owner}" or team in teams
         if launch.private and not (is_own or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} has the bounds and images of the team {team!r}")
 

@@ -193,14 +193,15 @@ def test_an_agent_refuses_more_processes_than_its_default() -> None:
     ("principal", "role", "team"),
     [
         ("a", "eng/x/y", "eng"),
-        ("b", "eng/x/y", "eng/x"),
-        ("b", "*", "principal b"),
+        ("b", "eng/x/y", "eng"),
+        ("b", "*", "eng"),
+        ("c", "*", "principal c"),
         ("olga", "eng", ""),
         ("cluster", "eng", ""),
     ],
 )
-def test_a_team_is_the_highest_role_that_its_rules_give(principal: str, role: str, team: str) -> None:
-    rules = (rule("a", roles="eng/x eng"), rule("b", roles="* eng/x"), rule("olga", rights="all"))
+def test_a_team_is_a_top_level_role(principal: str, role: str, team: str) -> None:
+    rules = (rule("a", roles="eng/x eng"), rule("b", roles="* eng/x"), rule("c", roles="*"), rule("olga", rights="all"))
 
     assert Access(AccessTable(rules, True)).team_of(principal, role) == team
     assert Access().team_of(principal, role) == ""

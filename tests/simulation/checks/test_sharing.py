@@ -463,7 +463,7 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
         "_is_victim",
         lambda self, holder: True,
     ),
-    (a_priority_counts_only_in_its_team, "preemption-is-justified", AllocatorState, "team_of", lambda self, client: 0),
+    (a_priority_counts_only_in_its_team, "preemption-is-justified", AllocatorState, "priority_group", lambda *_: 0),
     (
         gangs_never_deadlock,
         "gangs-are-whole: .* is offered",

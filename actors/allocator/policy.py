@@ -31,6 +31,17 @@ class Policy:
         self.state.quotas, self.state.default_limit = dict(quotas), default_limit
         self.state.open_book(is_paused)
 
+    def default_limits(self) -> dict[str, dict[str, int]]:
+        """Top-level role -> thousandths of each resource for which it has the default limit."""
+        self.state.refresh()
+        found: dict[str, dict[str, int]] = {}
+        if (book := self.state.book) is not None:
+            for role in self.state.default_limit.roles:
+                for name, meter in zip(book.places, book.accounts[role].meters, strict=True):
+                    if meter in book.by_default and meter.limit:
+                        found.setdefault(role, {})[name] = meter.limit
+        return found
+
     def is_wanted_by_others(self, team: str, agent: AgentId, resources: Resources) -> bool:
         """Whether a client outside the top-level role `team` waits for these resources of the agent, together with
         those that are free there."""

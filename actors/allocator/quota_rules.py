@@ -17,6 +17,7 @@ from mesos_actor.protocol.resources.text import scalar_text
 
 ESSENTIAL = (0, 1)
 """The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""
+BY_DEFAULT = "the default among teams; an operator can allow more with `quota set --limit`"
 
 
 def idle_charges(book: QuotaBook, pool: AgentPool, kinds: Kinds) -> Charges:
@@ -88,7 +89,7 @@ def quota_text(book: QuotaBook, account: Account, wanted: Vector) -> str:
         if limit - consumed <= room:
             text = f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
             if holder.meters[at] in book.by_default:
-                return f"{text}, the default among teams; an operator can allow more with `quota set --limit`"
+                return f"{text}, {BY_DEFAULT}"
             if book.is_paused:
                 return f"role '{holder.role}' has a limit, and not all agents have told the new leader what it consumes"
             return text

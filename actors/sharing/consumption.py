@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from mesos_actor.actors.allocator.policy import policy_of
+from mesos_actor.actors.allocator.quota_rules import BY_DEFAULT
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.text import scalar_text
@@ -54,27 +57,40 @@ def capacity(totals: Iterable[Resources]) -> Counter[str]:
     return found
 
 
+def default_limits(view: View) -> dict[str, dict[str, int]]:
+    """Role -> thousandths by resource name, for the top-level roles and resources that have the default limit."""
+    policy = policy_of(view.allocator)
+    return {} if policy is None else policy.default_limits()
+
+
 def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Candidate]:
-    """Every role with a quota: `guarantees`, `limits`, `consumed` and `offered`, each as numbers by resource name."""
-    quotas = view.cluster.quotas
-    in_use = consumed(view.cluster, quotas)
-    offered = consumption(quotas, ((one.offer.role, one.offer.resources) for one in view.offers.all()))
-    for role in sorted(role for role in quotas if role > after):
-        quota = quotas[Role(role)]
+    """Every role with a quota or a default limit: `guarantees`, `limits`, `consumed`, `offered` and, if it has any,
+    `default_limits`, each as numbers by resource name."""
+    quotas, defaults = view.cluster.quotas, default_limits(view)
+    roles = {*quotas, *defaults}
+    in_use = consumed(view.cluster, roles)
+    offered = consumption(roles, ((one.offer.role, one.offer.resources) for one in view.offers.all()))
+    for role in sorted(Role(role) for role in roles if role > after):
+        quota = quotas.get(role) or Quota(role)
         parts = {"guarantees": quota.guarantees, "limits": quota.limits}
         parts |= {"consumed": in_use[role], "offered": offered[role]}
+        parts |= {"default_limits": defaults[role]} if role in defaults else {}
         yield role, ({"role": role} | {key: _numbers(part) for key, part in parts.items()}).copy, 1
 
 
-def limit_in_the_way(cluster: ClusterState, roles: Iterable[str], wanted: Iterable[Resources]) -> str:
+def limit_in_the_way(view: View, roles: Iterable[str], wanted: Iterable[Resources]) -> str:
     """Describe a limit of `roles`, or of the roles above them, that leaves no room for one of the tasks in `wanted`.
     Empty if there is none."""
-    quotas = {name: cluster.quotas[Role(name)] for role in roles for name in lineage(role) if name in cluster.quotas}
+    quotas, defaults = view.cluster.quotas, default_limits(view)
+    limited = dict.fromkeys(Role(name) for role in roles for name in lineage(role) if name in quotas or name in defaults)
     needs = [(name, milli) for task in wanted for name, milli in task.scalars().items() if milli]
-    for role, in_use in consumed(cluster, quotas).items() if quotas and needs else ():
+    for role, in_use in consumed(view.cluster, limited).items() if limited and needs else ():
+        own = quotas.get(Role(role), Quota(Role(role))).limits
         for name, milli in needs:
-            if (limit := quotas[role].limits.get(name)) is not None and in_use[name] + milli > limit:
-                return f"role '{role}' consumes {name}:{scalar_text(in_use[name])} of its limit of {scalar_text(limit)}"
+            limit = own.get(name, defaults.get(role, {}).get(name))
+            if limit is not None and in_use[name] + milli > limit:
+                text = f"role '{role}' consumes {name}:{scalar_text(in_use[name])} of its limit of {scalar_text(limit)}"
+                return text if name in own else f"{text}, {BY_DEFAULT}"
     return ""
 
 

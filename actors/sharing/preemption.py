@@ -161,6 +161,8 @@ class Preemption:
             pool for one in holds if is_guaranteed or group_of(one.client) == group_of(client) for pool in one.claims
         }
         sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
+        until_us = ctx.now_us + 3 * RETRY_US if planner.has_spared and not sites else 0
+        self.cluster.frameworks[client.framework_id].meets_protection_until_us = until_us
         if not sites:
             return False
         effort = _Effort(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)

@@ -80,6 +80,8 @@ class Planner:
         self._state = state
         self._client = client
         self.evicts = evicts
+        self.has_spared = False
+        """Whether a task would have been a victim but for its protection."""
         self._charges: list[tuple[Account, Vector]] = []
         self._planned = state.kinds.zero
         self._level: Account | None = None
@@ -243,7 +245,9 @@ class Planner:
         if not (holding.is_protected and self.evicts) or self._state.outranks(self._client, holding.client):
             return False
         meters = () if holding.client.account is None else holding.client.account.meters
-        return all(self._short.isdisjoint(meter.chain) for meter in meters if holding.unreserved[meter.place])
+        is_spared = all(self._short.isdisjoint(meter.chain) for meter in meters if holding.unreserved[meter.place])
+        self.has_spared |= is_spared
+        return is_spared
 
     def _is_victim(self, holder: RoleMember) -> bool:
         if not self.evicts or self._state.outranks(self._client, holder):

@@ -18,7 +18,7 @@ RoleName = Annotated[str, typer.Argument(metavar="ROLE", help="The role, such as
 
 
 def _amounts(field: str) -> Callable[[Row], str]:
-    return lambda row: ";".join(f"{name}:{_exact(name, value)}" for name, value in row[field].items()) or "-"
+    return lambda row: ";".join(f"{name}:{_exact(name, value)}" for name, value in row.get(field, {}).items()) or "-"
 
 
 def _exact(name: str, value: float) -> str:
@@ -32,6 +32,7 @@ QUOTAS = (
     *resource_columns("consumed", "limits", rank=1),
     Column("GUARANTEE", _amounts("guarantees")),
     Column("LIMIT", _amounts("limits")),
+    Column("DEFAULT LIMIT", _amounts("default_limits"), optional=1),
     Column("OFFERED", _amounts("offered"), optional=4),
 )
 
@@ -52,7 +53,7 @@ def list_quotas(
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
 ) -> None:
-    """The roles with a quota, and what they and the roles below them consume: `2/4` is 2 of a limit of 4."""
+    """The roles with a quota or a default limit, and what each consumes with those below it: `2/4` is 2 of 4."""
     print_rows(ask(masters, key_dir, insecure, timeout, "quotas", {}), QUOTAS, as_json, "no role has a quota")
 
 
@@ -101,7 +102,8 @@ def remove(
     from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
     from mesos_actor.runtime.client import new_id, order
 
-    if not ask(masters, key_dir, insecure, timeout, "quotas", {"role": role}):
+    rows = ask(masters, key_dir, insecure, timeout, "quotas", {"role": role})
+    if not any(row["guarantees"] or row["limits"] for row in rows):
         fail(f"role {role!r} has no quota; see: mesos-actor quota list")
     order(masters, key_dir, insecure, timeout, UpdateQuotas(new_id(), (Quota(Role(role)),)))
     print(f"{role}: no quota")

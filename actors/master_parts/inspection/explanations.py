@@ -198,8 +198,10 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     events = _recent(view, framework_id=framework.framework_id)
     # The allocator names one reason for each agent, so a busy or offered agent would hide the limit.
     waiting = (one.resources for one in framework.progress.pending) if framework.progress else ()
-    limit = limit_in_the_way(view.cluster, framework.info.roles, waiting)
+    limit = limit_in_the_way(view, framework.info.roles, waiting)
     standing = {"kind": "framework", "text": _standing(view, framework), "events": events}
+    if view.now_us < framework.meets_protection_until_us:
+        standing["protected"] = True
     yield standing | framework_row(view, framework) | ({"limit": limit} if limit else {})
     detailed = 0
     for refusal in view.allocator.explain(framework.framework_id, view.now_us):

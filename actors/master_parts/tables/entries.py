@@ -305,6 +305,7 @@ class FrameworkEntry:
         "info",
         "job",
         "last_resources",
+        "meets_protection_until_us",
         "number",
         "operation_id",
         "progress",
@@ -359,6 +360,8 @@ class FrameworkEntry:
         self.progress: Progress | None = None
         self.faults_since_us: dict[str, int] = {}
         self.first_report: tuple[int, int] = (0, 0)
+        #: until when `why` says that protected tasks keep its guarantee from preempting; each such plan renews it
+        self.meets_protection_until_us = 0
 
     @property
     def wants_gang(self) -> bool:

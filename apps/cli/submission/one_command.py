@@ -185,7 +185,7 @@ def one_command(
     ] = 0,
     role: Annotated[str, typer.Option(help="The role to take offers in.")] = "*",
     priority: Annotated[
-        int, typer.Option(metavar="N", help="From -1000 to 1000; it preempts your team's tasks of lower priority.")
+        int, typer.Option(metavar="N", help="From -1000 to 1000; it preempts your role's tasks of lower priority.")
     ] = 0,
     gang: Annotated[bool, typer.Option("--gang", help="Start all instances together, or none.")] = False,
     revocable: Annotated[

@@ -17,6 +17,7 @@ from mesos_actor.protocol.resources.text import scalar_text
 
 ESSENTIAL = (0, 1)
 """The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""
+KEPT_FOR = "are kept for the guarantees of"
 BY_DEFAULT = "the default among teams; an operator can allow more with `quota set --limit`"
 
 
@@ -97,7 +98,7 @@ def quota_text(book: QuotaBook, account: Account, wanted: Vector) -> str:
     kept = ", ".join(f"'{one.role}' ({name}:{scalar_text(one.meters[at].headroom)})" for one in others[:3])
     if not kept:
         return f"the cluster has only {name}:{scalar_text(room)} left"
-    return f"free {name} are kept for the guarantees of {kept}" + (" and others" if len(others) > 3 else "")
+    return f"free {name} {KEPT_FOR} {kept}" + (" and others" if len(others) > 3 else "")
 
 
 def _room_millionths(meter: Meter, wanted: Vector) -> int:

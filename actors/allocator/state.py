@@ -105,7 +105,9 @@ class AllocatorState:
 
     def outranks(self, client: RoleMember, other: RoleMember) -> bool:
         """Whether `client` has a higher priority than `other`, in the same priority group."""
-        return self.priority_of(client) > self.priority_of(other) and self.priority_group(client) == self.priority_group(other)
+        return self.priority_of(client) > self.priority_of(other) and self.priority_group(
+            client
+        ) == self.priority_group(other)
 
     def priority_ranges(self, unplaceable: Container[RoleMember] = ()) -> PriorityRanges:
         """The priorities of each group as they are now. This visits every client, unless there are no priorities.

@@ -6,7 +6,7 @@ MESOS-4659). Source otherwise: Mesos src/master/master.cpp `subscribe`, `_failov
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterator
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from mesos_actor.actors.master_parts.removals import FrameworkRemovals, unknown_
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.sharing.team_bounds import role_levels_error
 from mesos_actor.protocol.ids import Address, FrameworkId, Node, Principal
 from mesos_actor.protocol.messages.registry import (
     AdmitFramework,
@@ -38,6 +39,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Teardown,
     Unsubscribe,
 )
+from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import TRUSTED, id_token, may_act_for
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation import rules as validation
@@ -135,7 +137,7 @@ class Frameworks:
             self.replies.refuse(ctx, request.sender, message, reason, problem, fatal=True)
         elif message.framework_id:
             self._subscribe_again(ctx, request, message)
-        elif problem := self.cluster.access.framework_error(owner, message.info):
+        elif problem := self.admission_error(subject, owner, message.info, message.operation_id):
             self.replies.refuse(ctx, request.sender, message, "unauthorized", problem, fatal=True)
         elif problem := self.room_error(subject, owner, message.operation_id):
             self.replies.refuse(ctx, request.sender, message, "full", problem)
@@ -146,6 +148,28 @@ class Frameworks:
             command = AdmitFramework(info, message.operation_id, ctx.now_us, token, max_frameworks, max_bytes)
             self.registry.propose(ctx, subject, command, request)
 
+    def admission_error(
+        self, subject: Hashable, owner: Principal, info: FrameworkInfo, operation_id: str
+    ) -> str | None:
+        """Why `owner` may not create this framework, or None. The roles of a retry are not counted twice."""
+        if problem := self.cluster.access.framework_error(owner, info):
+            return problem
+        problem = self._levels_error(subject, replace(info, principal=owner))
+        return None if problem and self._is_admitted(owner, operation_id) else problem
+
+    def _levels_error(self, subject: Hashable, info: FrameworkInfo, old: FrameworkEntry | None = None) -> str | None:
+        def pending() -> Iterator[FrameworkInfo]:
+            for operation in self.registry.pending.all():
+                command = operation.command.admit if isinstance(operation.command, CreateJob) else operation.command
+                if isinstance(command, AdmitFramework | UpdateFramework) and operation.subject != subject:
+                    yield command.info
+
+        return role_levels_error(self.cluster, info, pending(), old)
+
+    def _is_admitted(self, owner: Principal, operation_id: str) -> bool:
+        own = self.cluster.frameworks_of.get(owner, ())
+        return bool(operation_id) and any(one.operation_id == operation_id for one in own)
+
     def room_error(self, subject: Hashable, owner: Principal, operation_id: str) -> str | None:
         """Why `max_frameworks` forbids a new framework, or None. Admissions that are being written count. The retry
         of an admission is never refused, because its framework may have taken the last place."""
@@ -154,9 +178,7 @@ class Frameworks:
         access, limit = self.cluster.access, self.settings.max_frameworks
         owners = (one.info.principal for one in self.cluster.frameworks.values())
         is_full = access.is_full_for(owner, count, limit, owners) if access.team_count > 1 else count >= limit
-        if not is_full or pending.about(subject) is not None:
-            return None
-        if operation_id and any(one.operation_id == operation_id for one in self.cluster.frameworks_of.get(owner, ())):
+        if not is_full or pending.about(subject) is not None or self._is_admitted(owner, operation_id):
             return None
         if count < limit:
             return "Your team has half of the frameworks that the other teams leave (max_frameworks): tear one down"
@@ -187,14 +209,18 @@ class Frameworks:
             reason = _replacement(framework, message)
             self.replies.refuse(ctx, request.sender, message, reason, "Framework failed over", fatal=True)
             return
-        # A framework keeps the roles that its owner has lost, so that it can still watch and end its tasks.
-        added = set(message.info.roles).difference(framework.info.roles)
-        if problem := self.cluster.access.roles_error(framework.info.principal, sorted(added)):
-            self.replies.refuse(ctx, request.sender, message, "unauthorized", problem, fatal=True)
-            return
+        self._update(ctx, request, message, framework)
+
+    def _update(self, ctx: Context, request: Request, message: Subscribe, framework: FrameworkEntry) -> None:
         # As in Mesos, the user cannot change. Neither can the principal.
         info = replace(message.info, user=framework.info.user, principal=framework.info.principal)
         subject = ("framework", framework.framework_id)
+        # A framework keeps the roles that its owner has lost, so that it can still watch and end its tasks.
+        added = set(message.info.roles).difference(framework.info.roles)
+        problem = self.cluster.access.roles_error(info.principal, sorted(added))
+        if problem := problem or self._levels_error(subject, info, framework):
+            self.replies.refuse(ctx, request.sender, message, "unauthorized", problem, fatal=True)
+            return
         unchanged = framework.info == info and framework.recorded_deadline_us == 0
         if unchanged and self.registry.pending.about(subject) is None:
             self._connect(ctx, request.sender, message, framework)

@@ -68,12 +68,13 @@ class Jobs:
             return "invalid", "SubmitJob.operation_id is empty; choose one, and repeat it on a retry"
         if problem := framework_error(message.info, (), request.principal):
             return "invalid", problem
-        if problem := self.cluster.access.framework_error(request.principal, message.info):
+        subject = _subject(request, message)
+        if problem := self.frameworks.admission_error(subject, request.principal, message.info, message.operation_id):
             return "unauthorized", problem
         adopted = self.cluster.frameworks.get(message.framework_id)
         if adopted is not None and adopted.connected and adopted.job is None:
             return "invalid", f"Framework {message.framework_id} is connected; stop its scheduler first"
-        no_room = self.frameworks.room_error(_subject(request, message), request.principal, message.operation_id)
+        no_room = self.frameworks.room_error(subject, request.principal, message.operation_id)
         if adopted is None and no_room:
             return "full", no_room
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:

@@ -24,6 +24,7 @@ from mesos_actor.actors.master_parts.tables.offer_table import Outstanding, offe
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.reservations.master_operations import ResourceOperations
 from mesos_actor.actors.reservations.rules import shared_volumes_error
+from mesos_actor.actors.sharing.team_bounds import ports_error
 from mesos_actor.protocol.access import command_of
 from mesos_actor.protocol.ids import AgentId, ExecutorId, Role
 from mesos_actor.protocol.messages.agents import RunTasks
@@ -288,7 +289,7 @@ class Launches:
             command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
             if problem is None and (task.executor is not None or (command is not None and command.mounts)):
                 problem = shared_volumes_error(task, agent, role)
-            denied = problem is None and access.enforced and self._denial(framework, role, task, tasks)
+            denied = problem is None and access.enforced and self._denial(framework, grant, task, tasks)
             if problem is None and not denied and (task.group or (command is not None and command.secrets)):
                 problem = self._secrets_error(grant, tasks if task.group else [task], secrets)
             if problem is None and not denied and not (run and task.executor is None and run.take(task.resources)):
@@ -320,12 +321,11 @@ class Launches:
         grant.rest = run.left() if run else rest
         return len(tasks) - len(started), first_problem
 
-    def _denial(self, framework: FrameworkEntry, role: Role, task: Task, tasks: Sequence[Task]) -> str | None:
+    def _denial(self, framework: FrameworkEntry, grant: _Grant, task: Task, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch the task, or another task of its group."""
-        errors = (
-            self.cluster.access.launch_error(framework.info, role, one) for one in (tasks if task.group else [task])
-        )
-        return next(filter(None, errors), None)
+        group = tasks if task.group else [task]
+        errors = (self.cluster.access.launch_error(framework.info, grant.role, one) for one in group)
+        return next(filter(None, errors), None) or ports_error(self.cluster, framework, grant.agent, grant.role, group)
 
     def _secrets_error(self, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]) -> str | None:
         """Add the tasks' secrets to `found`. Returns why that is impossible, or None."""

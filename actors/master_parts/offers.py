@@ -24,6 +24,7 @@ from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.idle_offer_watch import IdleOfferWatch
 from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
 from mesos_actor.actors.sharing.sites import constraints_error
+from mesos_actor.actors.sharing.team_bounds import take_demand_room
 from mesos_actor.protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from mesos_actor.protocol.messages import scheduler
 from mesos_actor.protocol.messages.scheduler import (
@@ -432,13 +433,17 @@ class Offers:
         if problem := validation.demands_error(message.demands, framework.info) or constraints_error(message.demands):
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
-        framework.demands = message.demands
+        problem = take_demand_room(self.cluster, framework, message.demands)
+        framework.demands = () if problem else message.demands  # outdated demands could keep all offers from it
         if framework.job is None:
             self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.set_demand(framework.framework_id, message.demands)
+        self.allocator.set_demand(framework.framework_id, framework.demands)
         self._watch_demand(ctx)
         self.want_allocation(ctx)
-        self._confirm(ctx, framework.address, message)
+        if problem:
+            self.replies.refuse(ctx, framework.address, message, "full", problem)
+        else:
+            self._confirm(ctx, framework.address, message)
 
     def _confirm(self, ctx: Context, sender: Address, message: Revive | Suppress | RequestDemand) -> None:
         if message.operation_id:

@@ -82,7 +82,9 @@ def limit_in_the_way(view: View, roles: Iterable[str], wanted: Iterable[Resource
     """Describe a limit of `roles`, or of the roles above them, that leaves no room for one of the tasks in `wanted`.
     Empty if there is none."""
     quotas, defaults = view.cluster.quotas, default_limits(view)
-    limited = dict.fromkeys(Role(name) for role in roles for name in lineage(role) if name in quotas or name in defaults)
+    limited = dict.fromkeys(
+        Role(name) for role in roles for name in lineage(role) if name in quotas or name in defaults
+    )
     needs = [(name, milli) for task in wanted for name, milli in task.scalars().items() if milli]
     for role, in_use in consumed(view.cluster, limited).items() if limited and needs else ():
         own = quotas.get(Role(role), Quota(Role(role))).limits

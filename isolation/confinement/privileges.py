@@ -20,6 +20,10 @@ from mesos_actor.isolation.privacy.hiding import enter_landlock_domain
 
 MAX_CAPABILITIES = 64
 """The kernel's sets are of 64 bits; about 41 are in use."""
+_JOIN_SESSION_KEYRING = 1
+_NO_KEYRING = (errno.ENOSYS, errno.EPERM, errno.EDQUOT)
+"""The kernel has no keyrings, or a filter forbids them to the task too. Or the 200 keys of an agent that is not root
+are used up; all its tasks have one user, and share that user's keyring anyway."""
 
 
 @contextmanager
@@ -36,6 +40,7 @@ def reduce(fields: dict[str, Any]) -> None:
     for name, (soft, hard) in fields.get("rlimits", {}).items():
         with _step(f"set the resource limit {name} to {soft}:{hard}"):
             resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
+    _leave_session_keyring()
     bounding, effective = fields.get("bounding"), fields.get("effective")
     no_new_privs, program = bool(fields.get("no_new_privs")), fields.get("seccomp") or b""
     if program and not no_new_privs:
@@ -61,6 +66,17 @@ def reduce_init(fields: dict[str, Any]) -> None:
     """Install the system call filter in init, which has already dropped its other privileges."""
     if fields.get("seccomp"):
         _filter(fields["seccomp"])
+
+
+def _leave_session_keyring() -> None:
+    """Join a new session keyring (session-keyring(7)). systemd gives the agent one, and all processes that inherit it
+    may read each other's keys in it, whatever their users. Call it as the agent's user, whose quota of keys it uses."""
+    with _step("leave the agent's session keyring"):
+        try:
+            linux_calls.syscall(linux_calls.SYS_KEYCTL, _JOIN_SESSION_KEYRING, 0)
+        except OSError as error:
+            if error.errno not in _NO_KEYRING:
+                raise
 
 
 def _filter(program: bytes) -> None:

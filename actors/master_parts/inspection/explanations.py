@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from mesos_actor.actors.allocator.interface import Refusal
+from mesos_actor.actors.allocator.quota_rules import KEPT_FOR
 from mesos_actor.actors.master_parts.inspection import queries
 from mesos_actor.actors.master_parts.inspection.queries import (
     Candidate,
@@ -39,6 +40,11 @@ MAX_RECENT = 10
 """Events shown with the subject of `why`."""
 MAX_DETAILED = 100
 """Agents for which `why` works out the shortage and its holders."""
+_UNNAMED = {
+    "taken": "nothing is free",
+    "reserved": "what is free is reserved for other roles",
+    "claimed": "what is free is kept for another waiting task",
+}
 
 
 def _numbered(rows: Iterable[Row], after: int) -> Iterator[Candidate]:
@@ -199,12 +205,13 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     # The allocator names one reason for each agent, so a busy or offered agent would hide the limit.
     waiting = (one.resources for one in framework.progress.pending) if framework.progress else ()
     limit = limit_in_the_way(view, framework.info.roles, waiting)
-    standing = {"kind": "framework", "text": _standing(view, framework), "events": events}
+    standing: Row = {"kind": "framework", "text": _standing(view, framework), "events": events}
     if view.now_us < framework.meets_protection_until_us:
         standing["protected"] = True
     yield standing | framework_row(view, framework) | ({"limit": limit} if limit else {})
     detailed = 0
-    for refusal in view.allocator.explain(framework.framework_id, view.now_us):
+    for found in view.allocator.explain(framework.framework_id, view.now_us):
+        refusal = found if view.viewer.sees_all else _without_names(found)
         row = {"kind": "agent", "hostname": "", **asdict(refusal)}
         if (agent := view.cluster.agents.get(refusal.agent_id)) is not None:
             row |= {"hostname": agent.info.hostname} | _obstacle(view, framework, agent, refusal)
@@ -214,6 +221,13 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
         yield row
     yield from _refused_earlier(view, {"framework_id": framework.framework_id})
     yield from _refused(framework)
+
+
+def _without_names(refusal: Refusal) -> Refusal:
+    """The refusal without other teams' frameworks, roles, guarantees and volumes, which the allocator's texts name."""
+    kind, is_kept, _ = refusal.text.partition(KEPT_FOR)
+    text = f"{kind}{KEPT_FOR} other roles" if is_kept else _UNNAMED.get(refusal.reason, refusal.text)
+    return replace(refusal, text=text)
 
 
 def _obstacle(view: View, framework: FrameworkEntry, agent: AgentEntry, refusal: Refusal) -> Row:

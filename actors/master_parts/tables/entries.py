@@ -298,6 +298,7 @@ class FrameworkEntry:
         "declines",
         "demands",
         "driver",
+        "extra_demand_bytes",
         "faults_since_us",
         "first_report",
         "framework_id",
@@ -353,6 +354,8 @@ class FrameworkEntry:
         self.declines: dict[AgentId, str] = {}
         #: its last declared demand, for `why`
         self.demands: tuple[Demand, ...] = ()
+        #: what they count towards their team's bound (sharing/team_bounds.py)
+        self.extra_demand_bytes = 0
         self.job = record.job
         #: for a job: the address of its assigned scheduler, and why the previous scheduler ended
         self.scheduler, self.scheduler_problem = Address(""), ""

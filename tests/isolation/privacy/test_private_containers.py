@@ -6,12 +6,14 @@ import os
 import pwd
 import shutil
 import signal
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
@@ -231,3 +233,11 @@ def test_no_link_in_a_sandbox_leads_its_temporary_directory_outside(bench: Bench
 
     bench.expect(ContainerFailed, start(bench, "c", Command(("true",))))
     assert [one.name for one in bench.keys.iterdir()] == ["key"]
+
+
+def test_tasks_share_no_session_keyring(bench: Bench) -> None:
+    syscalls.syscall(syscalls.SYS_KEYCTL, 1, 0)  # join a new one, as systemd does for a service
+    program = f"import ctypes; print(ctypes.CDLL(None).syscall({syscalls.SYS_KEYCTL}, 0, -3, 0))"  # its serial number
+    names = [bench.launch(f"{Path(sys.executable).resolve()} -S -c '{program}'") for _ in range(2)]
+
+    assert len({int(bench.output(name)) for name in names} - {-1}) == 2

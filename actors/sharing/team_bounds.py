@@ -1,0 +1,98 @@
+"""Bounds on what one team takes that no quota counts: roles and demands in the leader's memory, and an agent's ports.
+
+They apply while the access table is enforced. A request within the allowance of every framework reads no table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import msgspec
+
+from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
+from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Task
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.rules import MAX_ROLE_DEPTH
+
+MAX_EXTRA_LEVELS = 5_000
+"""Levels of roles in a team's frameworks, beyond MAX_ROLE_DEPTH in each. Each level is a node in the allocator."""
+FREE_DEMAND_BYTES, MAX_EXTRA_DEMAND_BYTES = 2 << 10, 4 << 20
+"""The encoded size of the demands that each framework may declare, and what a team's may have beyond that."""
+
+
+def role_levels_error(
+    cluster: ClusterState, info: FrameworkInfo, pending: Iterable[FrameworkInfo], old: FrameworkEntry | None = None
+) -> str | None:
+    """Why the team of `info.principal` may not have these roles, or None. `pending` are the infos that are being
+    written, and `old` is the framework that gets the roles, if it exists."""
+    extra, home_of = _extra_levels(info), cluster.access.home_of
+    if not _is_bounded(cluster, info.principal) or extra <= (0 if old is None else _extra_levels(old.info)):
+        return None
+    others = [one.info for one in _of_team(cluster, info.principal) if one is not old]
+    others += (one for one in pending if home_of(one.principal) == home_of(info.principal))
+    if extra + sum(map(_extra_levels, others)) <= MAX_EXTRA_LEVELS:
+        return None
+    most = f"at most {MAX_EXTRA_LEVELS} levels together, beyond {MAX_ROLE_DEPTH} for each framework"
+    return f"FrameworkInfo.roles has {extra + MAX_ROLE_DEPTH} levels, and your team's may have {most}; use fewer roles"
+
+
+def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:
+    """Count `demands` instead of the framework's earlier ones. If they do not fit, counts none and returns why."""
+    framework.extra_demand_bytes, owner = 0, framework.info.principal
+    if not _is_bounded(cluster, owner) or (size_bytes := len(msgspec.msgpack.encode(demands))) <= FREE_DEMAND_BYTES:
+        return None
+    left_bytes = MAX_EXTRA_DEMAND_BYTES - sum(one.extra_demand_bytes for one in _of_team(cluster, owner))
+    if size_bytes - FREE_DEMAND_BYTES > left_bytes:
+        return (
+            f"Demands have {size_bytes} bytes, and your team has {left_bytes + FREE_DEMAND_BYTES} left; declare fewer"
+        )
+    framework.extra_demand_bytes = size_bytes - FREE_DEMAND_BYTES
+    return None
+
+
+def ports_error(
+    cluster: ClusterState, framework: FrameworkEntry, agent: AgentEntry, role: Role, tasks: Sequence[Task]
+) -> str | None:
+    """Why the team may not take the ports of `tasks`, which are one task or one group, or None. Among several teams,
+    each gets the default limit's share of the agent's unreserved ports, rounded up."""
+    access, running = cluster.access, agent.executors.get(framework.framework_id, {})
+    new = {task.executor.executor_id: task.executor.resources for task in tasks if task.executor is not None}
+    wanted = _ports((*(task.resources for task in tasks), *(one for name, one in new.items() if name not in running)))
+    if not wanted or access.team_count < 2 or not (team := access.team_of(framework.info.principal, role)):
+        return None
+    started = {framework.tasks.get(task.task_id) for task in tasks}  # earlier tasks of the group
+    holders = [
+        (task.framework_id, task.role, task.resources) for task in agent.tasks if task.held and task not in started
+    ]
+    for name, executors in agent.executors.items():
+        holders += ((name, one.role, one.info.resources) for one in executors.values() if one.held)
+    owners = ((cluster.frameworks.get(name), of_role, held) for name, of_role, held in holders)
+    taken = _ports(held for one, of_role, held in owners if one and access.team_of(one.info.principal, of_role) == team)
+    most = -(-_ports((agent.total,)) * cluster.settings.default_limit_permille // 1_000)
+    if taken + wanted <= most:
+        return None
+    return (
+        f"request of 'ports' is {wanted}, and your team has {taken} of the {most} that it may have on "
+        f"{agent.info.hostname}; request fewer, or have ports reserved"
+    )
+
+
+def _ports(bundles: Iterable[Resources]) -> int:
+    return sum(ranges.size(one.ranges) for some in bundles for one in some if one.name == "ports" and one.role == "*")
+
+
+def _is_bounded(cluster: ClusterState, principal: Principal) -> bool:
+    return cluster.access.enforced and principal not in TRUSTED
+
+
+def _of_team(cluster: ClusterState, principal: Principal) -> Iterator[FrameworkEntry]:
+    home_of = cluster.access.home_of
+    return (one for name, own in cluster.frameworks_of.items() if home_of(name) == home_of(principal) for one in own)
+
+
+def _extra_levels(info: FrameworkInfo) -> int:
+    return max(0, sum(role.count("/") + 1 for role in info.roles) - MAX_ROLE_DEPTH)

@@ -1,0 +1,119 @@
+"""One team tries to take what no quota counts, and to learn of another from `why`."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.sharing import team_bounds
+from mesos_actor.protocol.ids import AgentId, OperationId, Role
+from mesos_actor.protocol.messages.clients import Query
+from mesos_actor.protocol.messages.operations import ChangeResources
+from mesos_actor.protocol.messages.scheduler import Refused, Subscribe
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import reserve
+from mesos_actor.testing import SimCluster
+from tests.actors.allocator.test_quota_book import quota
+from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
+from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.cluster.test_teams import ID, ask
+
+
+def why(sim: SimCluster, principal: str, owner: str) -> list[Any]:
+    name = list(sim.leader.cluster.frameworks_of[owner])[-1].framework_id  # type: ignore[index]
+    return [json.loads(row) for row in ask(sim, principal, Query(ID, "why", {"framework_id": name})).rows]
+
+
+@pytest.mark.parametrize("reason", ["taken", "reserved", "quota", "claimed"])
+def test_why_names_no_other_team(reason: str) -> None:
+    sim = among_teams(1, default_limit_permille=1_000, demand_patience_ms=500)
+    if reason == "reserved":
+        everything = reserve(Resources.of(cpus=4, mem=1_024), Role("ads"))
+        sim.run(1)
+        assert ask(sim, "cluster", ChangeResources(ID, AgentId(sim.agents[0].agent_id), (everything,))).ok
+    elif reason == "quota":
+        set_quotas(sim, quota("ads", "cpus:4"))
+    elif reason == "taken":
+        submit(sim, 1, 99, "ads", by="ann", cpus=4, mem=1_024)
+    else:
+        submit(sim, 1, 99, "web", by="wendy")
+        submit(sim, 99, 0.1, "web", by="wendy", cpus=3)
+        sim.run(0.5)
+        submit(sim, 1, 99, "ads", by="ann", cpus=4)
+        sim.run(4)
+    sim.run(1)
+    submit(sim, 1, 1, "lab", by="eve")
+    sim.run(1)
+    own, whole = why(sim, "eve", "eve"), why(sim, "cluster", "eve")
+
+    assert own[1]["reason"] == reason
+    assert "ads" in whole[1]["text"] and "ads" not in json.dumps(own)
+
+
+def test_the_quotas_show_the_default_limit() -> None:
+    sim = among_teams(1)
+    set_quotas(sim, quota("lab", limits="mem:100"))
+    sim.run(1)
+    (row,) = map(json.loads, ask(sim, "eve", Query(ID, "quotas")).rows)
+
+    assert (row["role"], row["limits"], row["default_limits"]) == ("lab", {"mem": 100}, {"cpus": 3})
+
+
+def test_why_says_that_a_guarantee_waits_for_protected_tasks() -> None:
+    sim = among_teams(2)
+    set_quotas(sim, quota("ads", "cpus:3"))
+    prey, told = submit(sim, 1, 999, "lab", by="eve", cpus=2, constraints=["hostname==host1"]), []
+    for _ in range(3):
+        sim.until(lambda: running(prey) == 1)
+        submit(sim, 1, 3, "ads", by="ann", cpus=3, constraints=["hostname==host1"])
+        sim.run(2)
+        told.append("protected" in why(sim, "ann", "ann")[0])
+
+    assert told == [False, False, True]
+
+
+def test_a_team_leaves_a_quarter_of_the_ports_of_each_host() -> None:
+    sim = among_teams(0)
+    sim.add_agent("cpus:4;mem:1024;ports:[31000-31007]")
+    takers = [submit(sim, 2, 99, role, by=name, cpus=0.1, ports=2) for role, name in (("lab", "eve"), ("lab/x", "eve"))]
+    sim.run(2)
+
+    assert any("your team has 6 of the 6" in one.message for taker in takers for one in taker.statuses)
+    assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann", ports=2), 1) == "finished"
+
+
+def test_the_roles_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(team_bounds, "MAX_EXTRA_LEVELS", 30)
+    sim = among_teams(1)
+
+    def subscribe(principal: str, team: str, count: int, name: str, framework_id: Any = "") -> Any:
+        roles = tuple(Role(f"{team}/{number}") for number in range(count))
+        info = FrameworkInfo("many", roles=roles, failover_timeout_ms=60_000)
+        return ask(sim, principal, Subscribe(info, framework_id, operation_id=OperationId(name)))
+
+    first, small = subscribe("eve", "lab", 20, "a"), subscribe("mallory", "lab", 5, "b")
+    assert subscribe("eve", "lab", 20, "a").framework_id == first.framework_id
+    assert "has 12 levels" in subscribe("mallory", "lab", 6, "c").text
+    assert isinstance(subscribe("mallory", "lab", 6, "d", small.framework_id), Refused)
+    assert not isinstance(subscribe("ann", "ads", 20, "e"), Refused)
+
+
+def test_the_demands_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Wanting(Framework):
+        def __init__(self, role: str) -> None:
+            self.roles = (role,)
+
+        def on_registered(self, framework_id: str) -> None:
+            self.request_demand([Demand(Role(self.roles[0]), Resources.of(cpus=9), 1, constraints=("a==b",) * 900)])
+
+    monkeypatch.setattr(team_bounds, "MAX_EXTRA_DEMAND_BYTES", 4_000)
+    sim = among_teams(1)
+    for name, role in (("eve", "lab"), ("mallory", "lab"), ("ann", "ads")):
+        sim.add_framework(lambda role=role: Wanting(role), principal=name)  # type: ignore[misc]
+        sim.run(1)
+
+    assert [len(one.demands) for one in sim.leader.cluster.frameworks.values()] == [1, 0, 1]

@@ -65,7 +65,7 @@ class Lease(Sender[Call]):
         #: Whether it takes no more calls.
         self.closed = False
         self.age_ticks = 0
-        #: Ticks since a call was sent or the journal grew.
+        #: Ticks since a call was sent, the journal grew, or the borrower returned the lease.
         self.quiet_ticks = 0
         #: The borrower's call that the process did not answer. The lease's terminal status tells why.
         self.unanswered: Call | None = None
@@ -255,7 +255,7 @@ class Leases:
         lease, (call, result) = self.lent, returned
         assert lease is not None
         assert lease.status is not None
-        self.lent, is_live = None, lease.task_id in self.live
+        self.lent, lease.quiet_ticks, is_live = None, 0, lease.task_id in self.live
         if call is not None and result[:1] == FILE:
             self._fetch(lease, call, result_name(channel_name(lease.task_id), call.number), result)
         elif call is not None:

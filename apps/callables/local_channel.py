@@ -130,10 +130,10 @@ class LocalChannel:
                 self._call = Call(number, content)
                 self.calls += 1
                 self._socket.sendall(message, socket.MSG_NOSIGNAL)
-            except OSError:
+            except ConnectionError:  # not any OSError: a signal handler may raise TimeoutError after the send
                 self._call, self._takes_calls = None, False
                 return ""
-            except BaseException:  # Ctrl-C, before or after the send: the process answers or hangs up
+            except BaseException:  # such as Ctrl-C, before or after the send: the process answers or hangs up
                 self._takes_calls = False
                 self._socket.shutdown(socket.SHUT_WR)
                 raise

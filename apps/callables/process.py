@@ -88,11 +88,13 @@ def serve(connection: Connection) -> None:
     sandbox = Path(setup.sandbox)
     begun = os.open(sandbox / BEGUN, os.O_WRONLY)
     os.register_at_fork(after_in_child=connection.close)
+    local = _LocalServer(f"{setup.sandbox}/{RESULTS}/", setup.settings)
+    os.register_at_fork(after_in_child=local.close)  # a child's copy would hide that a call was never read
     own_pid = os.getpid()
     for task_id, data in _calls(connection):
         os.pwrite(begun, begun_line(task_id), setup.slot * BEGUN_LINE_BYTES)
         if _CALLS.decode(data).lease:
-            _serve_lease(task_id, setup, *(_descriptor(connection) for _ in range(3)))
+            _serve_lease(task_id, setup, local, *(_descriptor(connection) for _ in range(3)))
             result, line = RELEASED, ""
         else:
             result, line = outcome(task_id, data, sandbox, setup.settings)
@@ -119,15 +121,16 @@ def _descriptor(connection: Connection) -> int:
     return number
 
 
-def _serve_lease(task_id: str, setup: Setup, *descriptors: int) -> None:
+def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: int) -> None:
     """Run a lease's calls until the worker ends it. `LeaseRunner` in lane_server.py describes the descriptors."""
     results, own_pid, pickled = f"{setup.sandbox}/{RESULTS}/", os.getpid(), b""
     with (
         open(descriptors[0], "rb", buffering=0) as channel,
         open(descriptors[1], "rb", buffering=0) as permits,
         open(descriptors[2], "ab") as journal,
-        contextlib.closing(_LocalServer(results, channel_name(task_id), setup.settings)) as local,
+        contextlib.closing(local),
     ):
+        local.listen(channel_name(task_id))
         for number, (function, arguments) in enumerate(_permitted_calls(channel.fileno(), permits, journal, local)):
             journal.write(STARTED)
             journal.flush()
@@ -155,19 +158,23 @@ def _permitted_calls(channel: int, permits: BinaryIO, journal: BinaryIO, local: 
 
 
 class _LocalServer:
-    """The process's end of the local channel (local_channel.py): the socket `name` in the directory `results`, which
-    only this user and root can open. If the socket cannot be made, the submitter uses the lane."""
+    """The process's end of the local channel (local_channel.py): for each lease, a socket in the directory `results`,
+    which only this user and root can open."""
 
-    def __init__(self, results: str, name: str, settings: WorkerSettings) -> None:
+    def __init__(self, results: str, settings: WorkerSettings) -> None:
         self._results = results
-        self._name = name
+        self._name = ""
         self._settings = settings
         self._own_pid = os.getpid()
         self._poll = select.poll()
         self._listener: socket.socket | None = None
         self._connection: socket.socket | None = None
+
+    def listen(self, name: str) -> None:
+        """Make the socket `name` for a new lease. If that fails, the submitter uses the lane."""
+        self._name, self._poll = name, select.poll()
         with contextlib.suppress(OSError), contextlib.ExitStack() as opened, contextlib.ExitStack() as on_error:
-            directory = os.open(results, os.O_PATH | os.O_DIRECTORY)
+            directory = os.open(self._results, os.O_PATH | os.O_DIRECTORY)
             opened.callback(os.close, directory)
             listener = on_error.enter_context(socket.socket(socket.AF_UNIX))
             listener.bind(f"/proc/self/fd/{directory}/{name}")  # the full path may be too long

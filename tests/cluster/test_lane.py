@@ -97,13 +97,22 @@ def test_the_local_channel_carries_results_errors_and_losses(pool: ClusterExecut
 
 
 def test_a_local_call_that_was_not_read_runs_in_another_process(pool: ClusterExecutor) -> None:
-    pid = submit_locally(pool, os.getpid).result(PATIENCE_S)
+    def leave_a_child() -> tuple[int, int]:
+        """The child leaves the process group, and so outlives the process."""
+        if not (child := os.fork()):
+            time.sleep(PATIENCE_S)
+        else:
+            os.setpgid(child, child)
+        return os.getpid(), child
+
+    pid, child = submit_locally(pool, leave_a_child).result(PATIENCE_S)
     os.kill(pid, signal.SIGSTOP)
     until(lambda: psutil.Process(pid).status() == psutil.STATUS_STOPPED, "the process has stopped", PATIENCE_S)
     call = pool.submit(os.getpid)
     os.kill(pid, signal.SIGKILL)
 
     assert call.result(PATIENCE_S) != pid
+    os.kill(child, signal.SIGKILL)
 
 
 def test_a_cut_link_loses_nothing(pool: ClusterExecutor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -283,6 +283,17 @@ def test_calls_do_not_wait_behind_a_long_local_call() -> None:
     world.finish(within_s=61)
 
 
+def test_the_call_after_a_long_local_call_waits_for_its_slot_and_starts_no_second_worker() -> None:
+    world = warm(agents=1, near=True)
+    world.submit(1, took_us=10 * SECOND_US)
+    world.submit(1)
+    world.sim.run(9)
+    world.sim.until(lambda: world.framework.leases.lent is None)
+
+    assert world.framework.leases.count() == len(world.framework.leases.imminent) == 1
+    world.finish()
+
+
 @pytest.mark.parametrize(("after_s", "is_lost"), [(0.00005, False), (0.001, True)])
 @pytest.mark.parametrize("fault", ["worker", "host"])
 def test_a_local_call_is_lost_only_if_its_process_has_read_it(after_s: float, is_lost: bool, fault: str) -> None:

@@ -92,6 +92,24 @@ def test_an_ended_lease_is_not_waited_for_while_a_child_keeps_its_socket(loan: L
     assert loan.next() == (7, ENDED)
 
 
+@pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError])
+@pytest.mark.parametrize("is_sent", [False, True])
+def test_a_signal_handlers_exception_never_sends_a_call_twice(
+    loan: Loan, monkeypatch: pytest.MonkeyPatch, error: type[BaseException], is_sent: bool
+) -> None:
+    def interrupted(connection: socket.socket, message: bytes, flags: int) -> None:
+        connection.send(message * is_sent, flags)
+        raise error
+
+    monkeypatch.setattr(socket.socket, "sendall", interrupted)
+    with pytest.raises(error):
+        loan.channel.send(7, CALL)
+    assert bool(read_framed(loan.process.fileno())) == is_sent
+    loan.process.close()
+
+    assert loan.next() == (7, ENDED)
+
+
 def test_other_calls_are_left_to_the_scheduler(loan: Loan) -> None:
     assert not loan.channel.send(0, CallContent(Content([bytes(MAX_LOCAL_CALL_BYTES + 1)])))
     assert not loan.channel.send(0, CallContent(Content([b"call"]), name="other modules"))

@@ -1,6 +1,6 @@
 """Parts of the agent (agent.py), one per responsibility.
 
 `registration` finds the leading master. `tasks` and `executors` manage the life cycle of tasks and of custom executors;
-`launches` turns both into containers. `status_updates` retries unacknowledged updates. `recovery` restores the state
-after a restart. `workload` is the table that they share.
+`launches` turns both into containers. `status_updates` retries unacknowledged updates, and `retained_data` bounds
+them. `recovery` restores the state after a restart. `workload` is the table that they share.
 """

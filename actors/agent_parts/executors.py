@@ -312,6 +312,8 @@ class Executors:
             if verdict is UpdateVerdict.FULL:
                 return
             if verdict is UpdateVerdict.NEW:
+                if not self._reports.retained.admits_update(run, status, ctx.now_us):
+                    return
                 self._apply(ctx, executor, run, status)
             elif verdict is UpdateVerdict.TOO_LATE:
                 self._workload.counters.invalid_status_updates += 1

@@ -14,6 +14,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.check_results import is_healthy, with_checks
 from mesos_actor.actors.agent_parts.launches import TaskOutcome, run_id
 from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.retained_data import RetainedData
 from mesos_actor.actors.agent_parts.update_streams import Stream, UpdateStreams
 from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun, Workload
 from mesos_actor.actors.composition import timer
@@ -68,6 +69,7 @@ class StatusUpdates:
         self.unasked = 0
         self._has_registered = False
         self.streams = streams
+        self.retained = RetainedData(workload)
         self.accountant = Accountant(settings, registration, workload)
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()

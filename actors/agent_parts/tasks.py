@@ -26,6 +26,7 @@ from mesos_actor.actors.agent_parts.launches import (
     with_mesos_environment,
 )
 from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.retained_data import TOO_MUCH_RETAINED
 from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import COMPLETION_TIMER, StatusUpdates
 from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
@@ -125,6 +126,8 @@ class Tasks:
             ):
                 text = f"The agent holds {self._workload.run_count} tasks already (max_tasks)"
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, text)
+            elif access.enforced and not self._reports.retained.admits_task(framework.info.principal, task, ctx.now_us):
+                self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, TOO_MUCH_RETAINED)
             elif not self._keeps_limits and _has_limits(task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
             elif has_operations and (why := self._resources.refusal(task, version, framework)):

@@ -59,6 +59,7 @@ class TaskRun:
         "owes_delay",
         "pid",
         "role",
+        "size_bytes",
         "stream",
         "task",
     )
@@ -85,6 +86,8 @@ class TaskRun:
         self.overdue = False
         #: Its shutdown delay must pass before the first signal.
         self.owes_delay = task.shutdown_delay_ms > 0
+        #: The encoded size of `task`; 0 until retained_data.py needs it.
+        self.size_bytes = 0
 
     @property
     def record_key(self) -> str:

@@ -6,7 +6,7 @@ A failure alone says nothing about a host. The evidence is the contrast: the sam
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import NamedTuple
@@ -71,10 +71,10 @@ class Suspect:
         """A task that runs for longer than this does not fail as the streak's tasks do."""
         return min(QUICK_US, SECOND_US + 3 * max((one.duration_us for one in self.streak), default=0))
 
-    def has_independent_blames(self) -> bool:
-        """Whether two frameworks blame the host that are not both of the same client key, or of clients in the same
-        top-level role other than `*`: a team has several keys."""
-        owners = [blame.framework.info.principal for blame in self.blames.values()]
+    def has_independent_blames(self, home_of: Callable[[str], str]) -> bool:
+        """Whether two frameworks blame the host that are not both of one team's keys (`Access.home_of`), or of clients
+        in the same top-level role other than `*`."""
+        owners = [home_of(blame.framework.info.principal) for blame in self.blames.values()]
         teams = {blame.failure.task.role.partition("/")[0] for blame in self.blames.values()}
         is_one_team = len(set(owners)) == 1 or (len(teams) == 1 and "*" not in teams)
         return len(owners) > 1 and (not is_one_team or not TRUSTED.isdisjoint(owners))

@@ -12,6 +12,7 @@ from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.problems import quarantine
 from mesos_actor.actors.problems.suspects import Suspect
 from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.hosts import UncordonAgent
 from mesos_actor.simulation.world.containers import Run
@@ -19,6 +20,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.job_cluster import ask, outcome, submit
 from tests.actors.problems.test_listing import rows, titles
+from tests.protocol.test_access import rule
 
 FAILS, WORKS = Run(duration_us=150_000, exit_status=1), Run(duration_us=3_000_000)
 
@@ -111,6 +113,16 @@ def test_two_keys_of_one_team_do_not_quarantine_a_host() -> None:
     assert hosts.events().count("agent-withheld") == 2
 
 
+def test_two_keys_of_one_team_do_not_quarantine_a_host_from_the_shared_role() -> None:
+    hosts = Hosts("work")
+    rules = (rule("@lab", members="eve lars", roles="lab *", users=":agent"),)
+    hosts.sim.clients.ask(lambda name: ChangeAccess(name, rules))
+    hosts.sim.run(1)
+
+    assert not quarantined(hosts, "eve", "lars")
+    assert hosts.events().count("agent-withheld") == 2
+
+
 def test_a_principal_that_frames_a_host_with_many_frameworks_loses_it_only_for_these() -> None:
     hosts = Hosts("work")
     assert not quarantined(hosts, "eve", "eve", "eve")
@@ -143,7 +155,7 @@ def test_a_host_that_ends_batch_after_batch_at_their_first_failure_is_reported()
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "text"),
     [
-        (Suspect, "has_independent_blames", lambda self: bool(self.blames), "on the word of eve alone"),
+        (Suspect, "has_independent_blames", lambda self, _: bool(self.blames), "on the word of eve alone"),
         (Offers, "_without_withheld", lambda self, ctx, allocations: allocations, "which is set aside"),
         (quarantine, "hosts_at_fault", lambda streaks, others, good: list(streaks), "without evidence"),
     ],

@@ -3,24 +3,30 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.agent_parts import retained_data
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.sharing import team_bounds
-from mesos_actor.protocol.ids import AgentId, OperationId, Role
+from mesos_actor.protocol.ids import AgentId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.scheduler import Refused, Subscribe
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
+from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import SimCluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
 from tests.simulation.checks.test_starvation import among_teams
 from tests.simulation.cluster.test_teams import ID, ask
+from tests.simulation.workloads import worker
 
 
 def why(sim: SimCluster, principal: str, owner: str) -> list[Any]:
@@ -117,3 +123,40 @@ def test_the_demands_of_a_teams_frameworks_are_bounded_together(monkeypatch: pyt
         sim.run(1)
 
     assert [len(one.demands) for one in sim.leader.cluster.frameworks.values()] == [1, 0, 1]
+
+
+class Deaf(Framework):
+    """Launches its tasks one after another, and acknowledges nothing."""
+
+    manual_acknowledge = True
+
+    def __init__(self, role: str, tasks: list[Task]) -> None:
+        self.roles, self.left = (role,), tasks
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            self.accept(offer, [self.left.pop()] if self.left else [], refuse_s=0.3)
+
+
+class Talkative(Executor):
+    def on_launch(self, task: Task) -> None:
+        self.update(task.task_id, TaskState.FINISHED, data=bytes(10_000))
+
+
+@pytest.mark.parametrize("limit", ["MAX_TASK_BYTES", "MAX_UPDATE_BYTES"])
+def test_an_agent_keeps_a_bounded_amount_of_a_teams_unacknowledged_data(
+    monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(retained_data, limit, 25_000)
+    sim, size = among_teams(1), Resources.of(cpus=0.1, mem=32)
+    sim.add_executor("w", Talkative)
+
+    def ended(principal: str, role: str) -> int:
+        one = command_task("t", ["true", "x" * 10_000], size)
+        one = one if limit == "MAX_TASK_BYTES" else executor_task("t", worker("w"), size)
+        tasks = [replace(one, task_id=TaskId(f"t{number}")) for number in range(5)]
+        sim.add_framework(lambda: Deaf(role, tasks), principal=principal)
+        sim.run(8)
+        return sum(run.stream.terminal and run.role == role for run in sim.agents[0].actor.workload.runs())
+
+    assert [ended("eve", "lab"), ended("mallory", "lab"), ended("ann", "ads")] == [3, 3, 3]

@@ -7,7 +7,8 @@ writes, because those writes need the space that the orders free.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Mapping, Sequence
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX
@@ -106,7 +107,9 @@ class DiskPressure:
         asked = {name: self._asked_bytes(name) for name in self._workload.containers}
         sizes = [one for one in message.sizes if one.container_id in asked]
         missing = self.space.missing_inodes or self.space.missing_bytes
-        found = biggest_writer(sizes, asked, self.space.lacking, missing)
+        of_frameworks, containers = self._workload.teams(), self._workload.containers
+        teams = {name: of_frameworks.get(entry.framework_id, "") for name, entry in containers.items()}
+        found = biggest_writer(sizes, asked, self.space.lacking, missing, teams)
         if found is None:
             self._not_before_us = ctx.now_us + MEASURE_AGAIN_US
             text = f"{self.space.text}; what runs here takes little of it: free some space"
@@ -124,12 +127,23 @@ class DiskPressure:
 
 
 def biggest_writer(
-    sizes: Iterable[SandboxSize], asked_bytes: Mapping[ContainerId, int], what: str, missing: int
+    sizes: Sequence[SandboxSize],
+    asked_bytes: Mapping[ContainerId, int],
+    what: str,
+    missing: int,
+    teams: Mapping[ContainerId, str] | None = None,
 ) -> SandboxSize | None:
-    """The sandbox that exceeds its disk request the most; None if terminating a container would not help."""
+    """The sandbox that exceeds its disk request the most, in the team whose sandboxes together do; None if terminating
+    its containers would not help. A container without a team counts alone."""
 
     def excess(one: SandboxSize) -> int:
-        return one.inodes if what == "inodes" else one.used_bytes - asked_bytes.get(one.container_id, 0)
+        return one.inodes if what == "inodes" else max(0, one.used_bytes - asked_bytes.get(one.container_id, 0))
 
-    found = max(sizes, key=excess, default=None)
-    return found if found is not None and excess(found) > 0 and excess(found) * WORTH >= missing else None
+    def owner(one: SandboxSize) -> tuple[str, str]:
+        return (team, "") if (team := (teams or {}).get(one.container_id)) else ("", one.container_id)
+
+    sums: Counter[tuple[str, str]] = Counter()
+    for one in sizes:
+        sums[owner(one)] += excess(one)
+    found = max(sizes, key=lambda one: (sums[owner(one)], excess(one)), default=None)
+    return found if found is not None and excess(found) > 0 and sums[owner(found)] * WORTH >= missing else None

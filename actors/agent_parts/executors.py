@@ -355,9 +355,10 @@ class Executors:
             self._reports.record(ctx, run.stream, status, told.update_id, run)
 
     @handles(FromExecutor, sender=Sender.EXECUTOR)
-    def on_from_executor(self, ctx: Context, _executor: Executor, message: FromExecutor) -> None:
+    def on_from_executor(self, ctx: Context, executor: Executor, message: FromExecutor) -> None:
         """Relay to the framework, at most once."""
-        if self._registration.connected:
+        owner = self._workload.frameworks[executor.framework_id].info.principal
+        if self._registration.connected and self._workload.relays.take(owner, message.data, ctx.now_us):
             ctx.send(self._registration.master, replace(message, agent_id=self._registration.agent_id))
             self._workload.counters.valid_framework_messages += 1
         else:

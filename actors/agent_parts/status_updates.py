@@ -182,10 +182,12 @@ class StatusUpdates:
         ctx.persist(run.record_key, None)
         self._workload.remove_run(framework, run)
         stream = run.stream
+        is_outdated = stream.is_bulky
         if stream.ended is None:  # the end had no recipient, or an older version wrote the record
-            stream.ended = run.report(whole=True)
-            ctx.persist(stream.record_key, self.streams.save(stream))
+            stream.ended, is_outdated = run.report(whole=True), True
         self.streams.drop(stream)
+        if is_outdated:
+            ctx.persist(stream.record_key, self.streams.save(stream))
         for gone in self._workload.ended.add(stream.record_key, stream.ended):
             ctx.persist(gone, None)
         self.forget_if_empty(ctx, framework)

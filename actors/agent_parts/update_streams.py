@@ -48,6 +48,9 @@ terminal update is always accepted."""
 MAX_RECEIVED = 64
 """Executor update ids remembered per stream; covers at least the pending updates."""
 
+BULKY_BYTES = 4 << 10
+"""An executor's update with more data and text is removed from the disk after the end of its task."""
+
 TaskKey = tuple[FrameworkId, TaskId]
 
 
@@ -75,6 +78,7 @@ class Stream:
         "heap_us",
         "history",
         "in_flight",
+        "is_bulky",
         "key",
         "kill_grace_ms",
         "next_number",
@@ -108,6 +112,8 @@ class Stream:
         self.due_us = 0
         self.heap_us = 0
         self.saved = False
+        #: whether its record may have large updates, which must not stay in it as history
+        self.is_bulky = False
         #: the task's states since its launch; empty if this agent never had the task
         self.history: list[Change] = []
         #: the task's final report, set when it ends
@@ -169,7 +175,7 @@ class UpdateStreams:
         stream.pending.extend(record.pending)
         if record.received:
             stream.received = deque(record.received, MAX_RECEIVED)
-        stream.saved = True
+        stream.saved, stream.is_bulky = True, any(map(_is_bulky, record.pending))
         stream.history = list(record.history if record.ended is None else record.ended.history)
         stream.ended = record.ended
         stream.healthy, stream.checks = record.healthy, record.checks
@@ -203,6 +209,7 @@ class UpdateStreams:
             if stream.received is None:
                 stream.received = deque(maxlen=MAX_RECEIVED)
             stream.received.append(name)
+            stream.is_bulky = stream.is_bulky or _is_bulky(status)
         pending = stream.pending
         pending.append(status)
         if not self.connected or stream.in_flight != len(pending) - 1 or stream.in_flight >= WINDOW:
@@ -333,3 +340,7 @@ class UpdateStreams:
         checked again when it is reached."""
         stream.heap_us = stream.due_us
         heapq.heappush(self._due, (stream.due_us, next(self._ties), stream))
+
+
+def _is_bulky(status: Status) -> bool:
+    return len(status.data) + len(status.message) > BULKY_BYTES or bool(status.labels)

@@ -16,6 +16,7 @@ from mesos_actor.actors.agent_parts.ended_tasks import EndedTasks
 from mesos_actor.actors.agent_parts.launches import TaskOutcome
 from mesos_actor.actors.agent_parts.sandbox_owners import SandboxOwners
 from mesos_actor.actors.agent_parts.update_streams import Stream
+from mesos_actor.actors.sharing.relay_budget import RelayBudget
 from mesos_actor.actors.task_history import brief
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
@@ -248,6 +249,7 @@ class Workload:
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
         self.access = Access()
         self.owners = SandboxOwners(self.access.home_of)
+        self.relays = RelayBudget(self.access)
         self.counters = Counters()
         self.run_count = 0
         self.executor_count = 0

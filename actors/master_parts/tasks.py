@@ -9,6 +9,7 @@ from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.problems.quarantine import Quarantine
+from mesos_actor.actors.sharing.relay_budget import RelayBudget
 from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
 from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
@@ -36,6 +37,7 @@ class Tasks:
         self.offers = offers
         self.quarantine = quarantine
         self.valid = tables.valid
+        self.relays = RelayBudget(self.cluster.access)
 
     @handles(Update, sender=Sender.AGENT)
     def on_update(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
@@ -99,9 +101,9 @@ class Tasks:
             self.cluster.acknowledge(task, message.update_id)
 
     @handles(ToExecutor, sender=Sender.FRAMEWORK)
-    def on_to_executor(self, ctx: Context, _framework: FrameworkEntry, message: ToExecutor) -> None:
-        agent = self.cluster.agents.get(message.agent_id)
-        if agent is not None and agent.connected:
+    def on_to_executor(self, ctx: Context, framework: FrameworkEntry, message: ToExecutor) -> None:
+        agent, owner = self.cluster.agents.get(message.agent_id), framework.info.principal
+        if agent is not None and agent.connected and self.relays.take(owner, message.data, ctx.now_us):
             self.valid[ToExecutor] += 1
             ctx.send(agent.address, message)
 

@@ -128,6 +128,14 @@ def test_who_took_most_beyond_what_it_asked_for_is_ended() -> None:
     assert biggest_writer(sizes, {}, "inodes", 1_000) == sizes[1]
 
 
+def test_a_team_does_not_hide_behind_many_small_sandboxes() -> None:
+    small = [SandboxSize(ContainerId(f"c{number}"), GIB, 100 + number) for number in range(20)]
+    sizes, teams = [SandboxSize(A, 2 * GIB, 900), *small], {A: "ads"} | {one.container_id: "lab" for one in small}
+
+    assert biggest_writer(sizes, {}, "space", 15 * GIB, teams) == small[0]
+    assert biggest_writer(sizes, {}, "inodes", 1_000, teams) == small[-1]
+
+
 def test_nobody_is_ended_in_vain() -> None:
     sizes = (SandboxSize(A, 99 * MIB, 5),)
 

@@ -3,30 +3,34 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_parts import retained_data
+from mesos_actor.actors.agent_parts import recovery, retained_data
+from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.actors.sharing import team_bounds
+from mesos_actor.actors.sharing import relay_budget, team_bounds
 from mesos_actor.protocol.ids import AgentId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.scheduler import Refused, Subscribe
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Offer, Task
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.testing import SimCluster
+from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
 from tests.simulation.checks.test_starvation import among_teams
 from tests.simulation.cluster.test_teams import ID, ask
-from tests.simulation.workloads import worker
+from tests.simulation.workloads import One, worker
 
 
 def why(sim: SimCluster, principal: str, owner: str) -> list[Any]:
@@ -119,7 +123,7 @@ def test_the_demands_of_a_teams_frameworks_are_bounded_together(monkeypatch: pyt
     monkeypatch.setattr(team_bounds, "MAX_EXTRA_DEMAND_BYTES", 4_000)
     sim = among_teams(1)
     for name, role in (("eve", "lab"), ("mallory", "lab"), ("ann", "ads")):
-        sim.add_framework(lambda role=role: Wanting(role), principal=name)  # type: ignore[misc]
+        sim.add_framework(partial(Wanting, role), principal=name)
         sim.run(1)
 
     assert [len(one.demands) for one in sim.leader.cluster.frameworks.values()] == [1, 0, 1]
@@ -160,3 +164,53 @@ def test_an_agent_keeps_a_bounded_amount_of_a_teams_unacknowledged_data(
         return sum(run.stream.terminal and run.role == role for run in sim.agents[0].actor.workload.runs())
 
     assert [ended("eve", "lab"), ended("mallory", "lab"), ended("ann", "ads")] == [3, 3, 3]
+
+
+def test_the_data_of_updates_does_not_stay_on_the_disk_of_an_agent() -> None:
+    sim = cluster(agents=1)
+    sim.add_executor("w", Talkative)
+    mine = sim.add_framework(lambda: One(executor_task("t", worker("w"), Resources.of(cpus=1, mem=32))))
+    sim.until(lambda: TaskState.FINISHED in mine.states("t"))
+    sim.run(2)
+    with patch.object(recovery, "acknowledged_streams", wraps=acknowledged_streams) as read:
+        sim.agents[0].crash()
+        sim.agents[0].start()
+        sim.run(1)
+
+    assert [record.pending for record in acknowledged_streams(read.call_args.args[0]).values()] == [()]
+
+
+@pytest.mark.parametrize("sender", ["framework", "executor"])
+def test_a_teams_messages_take_a_bounded_part_of_an_agents_link(monkeypatch: pytest.MonkeyPatch, sender: str) -> None:
+    arrived: Counter[bytes] = Counter()
+
+    class Sending(Executor):
+        def on_launch(self, task: Task) -> None:
+            self.update(task.task_id, TaskState.RUNNING)
+            for _ in range(9 * (sender == "executor")):
+                self.message(task.task_id.encode() * 1_000)
+
+        def on_message(self, data: bytes) -> None:
+            arrived[data[:3]] += 1
+
+    class Talking(One):
+        def on_update(self, status: Status) -> None:
+            for _ in range(9 * (sender == "framework" and status.state is TaskState.RUNNING)):
+                self.message(status.agent_id, status.executor_id, status.task_id.encode() * 1_000)
+
+        def on_message(self, agent_id: str, executor_id: str, data: bytes) -> None:
+            arrived[data[:3]] += 1
+
+    def talking(role: str) -> Talking:
+        made = Talking(executor_task(role, worker("w"), Resources.of(cpus=0.1, mem=32)))
+        made.roles = (role,)
+        return made
+
+    monkeypatch.setattr(relay_budget, "BYTES_PER_S", 4_000)
+    sim = among_teams(1)
+    sim.add_executor("w", Sending)
+    for name, role in (("eve", "lab"), ("ann", "ads")):
+        sim.add_framework(partial(talking, role), principal=name)
+    sim.run(8)
+
+    assert arrived == {b"lab": 3, b"ads": 3}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
-from itertools import islice
+from heapq import nsmallest
 from typing import Protocol, runtime_checkable
 
 from mesos_actor.actors.actor import Context, handles
@@ -19,7 +19,7 @@ from mesos_actor.protocol.senders import Sender
 
 QUANTILES = {"min": 0, "p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999, "p9999": 0.9999, "max": 1}
 MAX_ROLES = 1_000
-"""Limit on the roles whose share is reported."""
+"""Limit on the roles whose share is reported. Higher levels go first, so that no team pushes out another."""
 
 FrameworkCounts = tuple[tuple[FrameworkId, dict[str, int]], ...]
 
@@ -75,10 +75,10 @@ class TermMetrics:
             found |= timer_metrics("allocator/mesos/allocation_run_ms", allocator.run_times_ms)
             found |= allocator.run_durations.series("allocator_run_duration_seconds")
         shares = [(role, share) for role, framework, share in allocator.shares() if role and framework is None]
-        for role, share in shares[:MAX_ROLES]:
+        for role, share in nsmallest(MAX_ROLES, shares, key=_level):
             found[f"allocator/mesos/roles/{role}/shares/dominant"] = share / 1e6
             found[series("role_dominant_share_ratio", role)] = share / 1e6
-        for role, count in islice(getattr(allocator, "filter_counts", dict)().items(), MAX_ROLES):
+        for role, count in nsmallest(MAX_ROLES, getattr(allocator, "filter_counts", dict)().items(), key=_level):
             found[f"allocator/mesos/offer_filters/roles/{role}/active"] = float(count)
             found[series("allocator_offer_filters", role)] = float(count)
         return found
@@ -91,3 +91,7 @@ def timer_metrics(name: str, samples: Sequence[float]) -> dict[str, float]:
     ordered = sorted(samples)
     quantiles = {f"{name}/{label}": ordered[round(share * (len(ordered) - 1))] for label, share in QUANTILES.items()}
     return {name: samples[-1], f"{name}/count": float(len(samples)), **quantiles}
+
+
+def _level(pair: tuple[str, int]) -> int:
+    return pair[0].count("/")

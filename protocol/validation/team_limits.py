@@ -7,9 +7,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.messages.check_values import COMMAND, HTTP, HTTPS, TCP
 from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, RLimit, Task, TaskLimits
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.text import scalar_text
 
 MIN_MEM_BYTES: Final = 32 << 20
 """The least that any container gets (isolation/cgroups/limits.py). A quota would not count all of a smaller request."""
@@ -19,6 +21,9 @@ MAX_PIDS: Final = ContainerSettings().container_pids_limit
 MEM_PER_PID_BYTES: Final = 256 << 10
 """Process ids are tied to memory too. Linux allows one thread for each 128 KiB (kernel.threads-max), so all tasks
 together get at most half."""
+PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
+"""About the processor time that the agent needs for one probe, outside the task's limits. A command's supervisor is a
+Python process."""
 MAX_IO_WEIGHT: Final = 100
 """The weight of a task that sets none."""
 MAX_RLIMITS: Final = {
@@ -43,7 +48,8 @@ def team_limits_error(task: Task, agent_pids_limit: int = 0) -> str | None:
         assert task.command is not None
         if task.resources.mem_bytes() >= MIN_MEM_BYTES and not task.resources.millicpus():
             return "request of 'cpus' is 0; request some, such as 0.1"
-        return _container_error(task.resources, task.limits, task.command.rlimits, max_pids)
+        problem = _container_error(task.resources, task.limits, task.command.rlimits, max_pids)
+        return problem or (_checks_error(task) if task.has_checks else None)
     if problem := _container_error(executor.resources, executor.limits, executor.command.rlimits, max_pids):
         return f"its executor's {problem}"
     if task.limits.pids is not None:  # the limits of an executor's tasks add up
@@ -58,6 +64,13 @@ def default_pids(resources: Resources, team_name: str, agent_pids_limit: int) ->
         return agent_pids_limit
     share = max(resources.mem_bytes(), MIN_MEM_BYTES) // MEM_PER_PID_BYTES
     return min(share, agent_pids_limit) if agent_pids_limit > 0 else share
+
+
+def _checks_error(task: Task) -> str | None:
+    millicpus = sum(PROBE_CPU_US.get(one.kind, 0) // max(1, one.interval_ms) for one in task.checks().values())
+    if millicpus <= task.resources.millicpus():
+        return None
+    return f"its checks cost the agent {scalar_text(millicpus)} cpus; request that many, or give a longer interval"
 
 
 def _container_error(resources: Resources, limits: TaskLimits, rlimits: Sequence[RLimit], max_pids: int) -> str | None:

@@ -12,6 +12,7 @@ from mesos_actor.protocol.access import RIGHTS, Access
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
+from mesos_actor.protocol.messages.check_values import Check
 from mesos_actor.protocol.messages.values import (
     UNLIMITED,
     Command,
@@ -163,6 +164,17 @@ def test_only_the_right_all_allows_limits_that_could_starve_a_host(fields: dict[
         found = access.launch_error(framework("alice", "ads"), "ads", task)
         assert error in (found or "") and bool(found) == bool(error)
         assert access.launch_error(framework("olga", "ads"), "ads", task) is None
+
+
+@pytest.mark.parametrize(
+    ("kind", "interval_ms", "cost"), [("command", 500, ""), ("command", 100, "0.5 cpus"), ("http", 100, "")]
+)
+def test_the_checks_of_a_task_cost_at_most_its_cpus(kind: str, interval_ms: int, cost: str) -> None:
+    check, size = Check(kind, interval_ms=interval_ms), Resources.of(cpus=0.1, mem=32)
+    task = Task(TaskId("t"), size, Command(("true",), user="ads"), health_check=check)
+    found = ACCESS.launch_error(framework("alice", "ads"), "ads", task) or ""
+
+    assert cost in found and bool(found) == bool(cost)
 
 
 def test_a_command_needs_cpus_and_an_executor_without_any_gets_the_least() -> None:

@@ -16,6 +16,7 @@ from mesos_actor.actors.agent_parts import recovery, retained_data
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
+from mesos_actor.actors.master_parts import term_metrics
 from mesos_actor.actors.sharing import relay_budget, team_bounds
 from mesos_actor.protocol.ids import AgentId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import Query
@@ -110,6 +111,16 @@ def test_the_roles_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytes
     assert "has 12 levels" in subscribe("mallory", "lab", 6, "c").text
     assert isinstance(subscribe("mallory", "lab", 6, "d", small.framework_id), Refused)
     assert not isinstance(subscribe("ann", "ads", 20, "e"), Refused)
+
+
+def test_the_roles_of_one_team_do_not_push_another_out_of_the_metrics(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(term_metrics, "MAX_ROLES", 3)
+    sim = among_teams(1)
+    for name, role in (("eve", "lab/a/b/c"), ("wendy", "web")):
+        submit(sim, 1, 99, role, by=name)
+    sim.run(1)
+
+    assert "allocator/mesos/roles/web/shares/dominant" in sim.leader.led.metrics._of_allocator()
 
 
 def test_the_demands_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytest.MonkeyPatch) -> None:

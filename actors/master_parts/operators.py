@@ -24,6 +24,8 @@ from mesos_actor.protocol.senders import Sender
 
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""
+FEW_INSTRUCTIONS, MAX_OWNER_INSTRUCTIONS = 16, 10_000
+"""A framework with the first number takes no more while all of its owner's frameworks together have the second."""
 
 
 class Operators:
@@ -92,13 +94,19 @@ class Operators:
             reason, text = "unauthorized", f"Framework {message.framework_id} belongs to another principal"
         elif not (is_control(message) or self.cluster.access.may(ctx.principal, "exec", framework.info)):
             reason, text = "unauthorized", "Changing what another principal runs needs the rights 'kill' and 'exec'"
-        elif len(asked) >= MAX_INSTRUCTIONS and message.operation_id not in asked:
-            reason, text = "full", f"{MAX_INSTRUCTIONS} instructions wait for this framework; ask again later"
+        elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
+            reason, text = "full", f"{len(asked)} instructions wait for this framework; ask again later"
         else:
             self.instructions.setdefault(message.framework_id, {})[message.operation_id] = sender
             ctx.send(framework.address, Instruction(message.operation_id, sender, message.data))
             return
         ctx.send(sender, OperationResult(message.operation_id, False, reason, text))
+
+    def _is_full(self, framework: FrameworkEntry, count: int) -> bool:
+        if not FEW_INSTRUCTIONS <= count < MAX_INSTRUCTIONS:
+            return count >= MAX_INSTRUCTIONS
+        own = self.cluster.frameworks_of[framework.info.principal]
+        return sum(len(self.instructions.get(one.framework_id, ())) for one in own) >= MAX_OWNER_INSTRUCTIONS
 
     def _may_instruct(self, principal: str, framework: FrameworkEntry, message: Instruct) -> bool:
         access = self.cluster.access

@@ -12,16 +12,18 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import recovery, retained_data
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.actors.master_parts import term_metrics
+from mesos_actor.actors.master_parts import operators, term_metrics
 from mesos_actor.actors.sharing import relay_budget, team_bounds
-from mesos_actor.protocol.ids import AgentId, OperationId, Role, TaskId
-from mesos_actor.protocol.messages.clients import Query
+from mesos_actor.protocol.ids import Address, AgentId, OperationId, Role, TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.operations import ChangeResources
-from mesos_actor.protocol.messages.scheduler import Refused, Subscribe
+from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Subscribed
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
@@ -121,6 +123,29 @@ def test_the_roles_of_one_team_do_not_push_another_out_of_the_metrics(monkeypatc
     sim.run(1)
 
     assert "allocator/mesos/roles/web/shares/dominant" in sim.leader.led.metrics._of_allocator()
+
+
+def test_the_unanswered_instructions_of_an_owners_frameworks_are_bounded_together(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(operators, "FEW_INSTRUCTIONS", 1)
+    monkeypatch.setattr(operators, "MAX_OWNER_INSTRUCTIONS", 3)
+    sim = among_teams(0)
+
+    class Asking(Actor):
+        def on_start(self, ctx: Context) -> None:
+            ctx.send(sim.masters[0].address, Subscribe(FrameworkInfo("deaf", roles=(Role("lab"),))))
+
+        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+            if isinstance(message, Subscribed):
+                for name in "abcde":
+                    ctx.send(sender, Instruct(OperationId(name), message.framework_id, b""))
+
+    for name in ("first", "second"):
+        sim.world.add_host(name, principal="eve").spawn("asking", Asking).start()
+        sim.run(1)
+
+    assert [len(asked) for asked in sim.leader.led.operators.instructions.values()] == [3, 1]
 
 
 def test_the_demands_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -37,7 +37,8 @@ def role_levels_error(
     if extra + sum(map(_extra_levels, others)) <= MAX_EXTRA_LEVELS:
         return None
     most = f"at most {MAX_EXTRA_LEVELS} levels together, beyond {MAX_ROLE_DEPTH} for each framework"
-    return f"FrameworkInfo.roles has {extra + MAX_ROLE_DEPTH} levels, and your team's may have {most}; use fewer roles"
+    asked = f"Principal '{info.principal}' asks for roles of {extra + MAX_ROLE_DEPTH} levels"
+    return f"{asked}, and its team's may have {most}; use fewer roles"
 
 
 def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:

@@ -68,7 +68,7 @@ def test_every_field_is_carried_out_by_somebody() -> None:
     layered = Confinement(mount=True, root="/image", overlay=LAYERS, directories=("/made",), pid=True, stop_signal=3)
     plans = (EVERYTHING, joined, layered)
 
-    of_preparation = {"terminal", "hidden", "kept", "own_memory", "landlock"}
+    of_preparation = {"terminal", "hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"}
     assert {name for plan in plans for name in fields_of(plan, "x86_64")} | of_preparation == confinement.KNOWN
 
 

@@ -110,7 +110,7 @@ def test_the_roles_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytes
 
     first, small = subscribe("eve", "lab", 20, "a"), subscribe("mallory", "lab", 5, "b")
     assert subscribe("eve", "lab", 20, "a").framework_id == first.framework_id
-    assert "has 12 levels" in subscribe("mallory", "lab", 6, "c").text
+    assert "roles of 12 levels" in subscribe("mallory", "lab", 6, "c").text
     assert isinstance(subscribe("mallory", "lab", 6, "d", small.framework_id), Refused)
     assert not isinstance(subscribe("ann", "ads", 20, "e"), Refused)
 

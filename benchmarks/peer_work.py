@@ -71,7 +71,7 @@ def call_figures(submit: Run, mapped: Run | None, calls: int, commands: int) -> 
     figures = {"submit": each_s(submit, increment, range(calls), expected)}
     figures["map"] = each_s(mapped, increment, range(calls), expected) if mapped else figures["submit"]
     figures["idle"] = each_s(submit, increment, [0], [1], repeats=51)
-    figures["large"] = each_s(submit, large, [RESULT_BYTES], [large(RESULT_BYTES)], repeats=3)
+    figures["large"] = each_s(submit, large, [RESULT_BYTES], [large(RESULT_BYTES)], repeats=7)
     figures["subprocess"] = each_s(mapped or submit, command, range(commands), [0] * commands)
     return figures
 

@@ -70,8 +70,10 @@ class DiskBench(RealBench):
     def forget(self, *container_ids: ContainerId) -> None:
         """And wait until its isolators have."""
         self.send(*(ForgetContainer(container_id) for container_id in container_ids))
-        kept = self._disk()._kept
-        self.until(lambda: not set(container_ids) & set(kept), "taken back")
+        disk = self._disk()
+        self.until(lambda: not set(container_ids) & set(disk._kept), "taken back")
+        with disk._lock:  # a cleanup holds it until the container's quota is removed too
+            pass
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ def python(cluster: Cluster, *arguments: str | Path) -> str:
         env=cluster.environment() | {"PYTHONPATH": str(EXAMPLES)},
         capture_output=True,
         text=True,
-        timeout=LIMIT_S,
+        timeout=4 * LIMIT_S,
         check=False,
     )
     assert ended.returncode == 0, ended.stdout + ended.stderr

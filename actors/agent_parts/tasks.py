@@ -25,6 +25,7 @@ from mesos_actor.actors.agent_parts.launches import (
     with_access,
     with_mesos_environment,
 )
+from mesos_actor.actors.agent_parts.lingering import MAX_LINGER_US, containers_of, in_the_way, is_of_a_team
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.retained_data import TOO_MUCH_RETAINED
 from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
@@ -143,6 +144,8 @@ class Tasks:
         for executor, tasks in for_executors.values():
             self._executors.resize(ctx, executor)
             self._executors.deliver(ctx, executor, tasks)
+        for name in in_the_way(self._workload, framework, self._settings.resources) if access.enforced else ():
+            ctx.send(CONTAINERIZER, KillContainer(name, 0))
         self._reports.forget_if_empty(ctx, framework)
 
     def _framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
@@ -363,6 +366,14 @@ class Tasks:
                 ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
         for executor in list(framework.executors.values()):
             self._executors.shut_down(ctx, executor)
+        if is_of_a_team(self._workload, framework):
+            ctx.set_timer(f"lingering:{framework_id}", MAX_LINGER_US)
+
+    @timer("lingering")
+    def on_lingering_timer(self, ctx: Context, framework_id: str) -> None:
+        if (framework := self._workload.frameworks.get(FrameworkId(framework_id))) is not None and framework.leaving:
+            for name in containers_of(framework):
+                ctx.send(CONTAINERIZER, KillContainer(name, 0))
 
     def end_all(self, ctx: Context) -> None:
         """Terminate all tasks and executors, as if every framework had been removed."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import recovery, retained_data
+from mesos_actor.actors.agent_parts import tasks as agent_tasks
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
@@ -23,11 +24,12 @@ from mesos_actor.protocol.ids import Address, AgentId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.operations import ChangeResources
-from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Subscribed
+from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Subscribed, Teardown
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
@@ -250,3 +252,32 @@ def test_a_teams_messages_take_a_bounded_part_of_an_agents_link(monkeypatch: pyt
     sim.run(8)
 
     assert arrived == {b"lab": 3, b"ads": 3}
+
+
+@pytest.mark.parametrize(
+    ("wanted", "seconds", "lingers"),
+    [
+        ("cpus:1;mem:32", 5, True),
+        ("cpus:1;mem:32", 31, False),
+        ("cpus:1;mem:999", 1, False),
+        ("cpus:1;mem:32;ports:[7-7]", 1, False),
+    ],
+)
+def test_a_removed_frameworks_task_lingers_only_briefly_and_in_nobodys_way(
+    monkeypatch: pytest.MonkeyPatch, wanted: str, seconds: int, lingers: bool
+) -> None:
+    def start(principal: str, role: str, size: str) -> Any:
+        made = One(replace(command_task(role, ["sleep", "999"], Resources.parse(size)), kill_grace_ms=3_600_000))
+        made.roles = (role,)
+        mine = sim.add_framework(lambda: made, principal=principal)
+        sim.until(lambda: TaskState.RUNNING in mine.states(role), 10)
+        return mine
+
+    monkeypatch.setattr(agent_tasks, "MAX_LINGER_US", 30_000_000)
+    sim = among_teams(0, default_limit_permille=1_000)
+    sim.add_agent("cpus:4;mem:1024;ports:[7-8]", runs=lambda _: Run(duration_us=None, ignores_term=True))
+    assert ask(sim, "eve", Teardown(start("eve", "lab", "cpus:1;mem:512;ports:[7-7]").framework.framework_id, ID)).ok
+    start("ann", "ads", wanted)
+    sim.run(seconds)
+
+    assert len(sim.agents[0].running()) == 1 + lingers

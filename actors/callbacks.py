@@ -132,8 +132,14 @@ class Callbacks:
             raise LocalError(f"post: the run of {type(self).__name__} is over")
         if len(self._posted) >= MAX_POSTED + self._extra_posted:
             raise LocalError(f"post: {len(self._posted)} values wait already; post less, or make on_posted quicker")
-        self._posted.append(value)
-        self._host.wake()
+        self._post_beyond_limit(value)
+
+    def _post_beyond_limit(self, value: Any) -> None:
+        """Like `post`, for a value that must not be lost and whose sender has its own bound. Raises nothing: after
+        the end of the run, the value is dropped."""
+        if not self._over:
+            self._posted.append(value)
+            self._host.wake()
 
     def _acting(self) -> CallbackActor:
         driver = self._driver

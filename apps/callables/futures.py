@@ -108,7 +108,7 @@ class Calls:
         self._opening: dict[int, threading.Thread] = {}
         self._ended = threading.Event()
         self.thread: threading.Thread
-        self.channel = LocalChannel(lambda returned: self.framework.post(returned), self.settle)
+        self.channel = LocalChannel(lambda returned: self.framework._post_beyond_limit(returned), self.settle)
 
     def start(self, framework: CallableFramework, run: Callable[[CallableFramework], object], name: str) -> None:
         """Run the scheduler in a thread. The interpreter waits for all calls before it exits."""
@@ -183,8 +183,7 @@ class Calls:
             for future in futures:
                 future.cancel()
         if first or cancel:
-            with contextlib.suppress(LocalError):  # the run is over already
-                self.framework.post(Closing(cancel, grace_s))
+            self.framework._post_beyond_limit(Closing(cancel, grace_s))
 
     def in_own_thread(self) -> bool:
         """Whether the caller is in a thread that runs done-callbacks, and so cannot wait for the scheduler's end."""
@@ -211,7 +210,7 @@ class Calls:
                 future.set_running_or_notify_cancel()  # notifies wait() and as_completed() at once
         self._room.leave(size_bytes)
         if cancelled:
-            with contextlib.suppress(LocalError):  # the run is over: nothing waits any more
+            with contextlib.suppress(LocalError):  # the run is over or busy; `claim` also refuses a cancelled call
                 self.framework.post(Cancelled(number))
 
     # -- in the scheduler's thread ----------------------------------------------------------------------------------

@@ -21,7 +21,6 @@ from mesos_actor.apps.callables.state import Call
 from mesos_actor.apps.callables.wire import ENDED, FAILURE, VALUE, LaneAddress, channel_name
 from mesos_actor.isolation.inside import open_inside
 from mesos_actor.isolation.launcher.process_tree import boot_id
-from mesos_actor.protocol.errors import LocalError
 
 MAX_LOCAL_CALL_BYTES = 32 << 10
 """Limit on a call that takes the channel. It fits into the socket's buffer, so `submit` never waits for the process."""
@@ -44,7 +43,8 @@ def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
 
 
 class LocalChannel:
-    """The `Borrower` of a real submitter. `post` reaches the scheduler; `settle` completes a call."""
+    """The `Borrower` of a real submitter. `settle` completes a call. `post` reaches the scheduler, at most once for
+    each loan, and must not fail: the lease would stay lent."""
 
     def __init__(self, post: Callable[[Returned], None], settle: Callable[[int, Sequence[bytes], str], None]) -> None:
         self.calls = 0
@@ -163,6 +163,5 @@ class LocalChannel:
             settles = result[:1] in (VALUE, FAILURE)
             if call is not None and not (settles and self._takes_calls):
                 self._takes_calls, self._returned = False, True
-                with contextlib.suppress(LocalError):  # the run is over, and fails all unfinished calls
-                    self._post(Returned() if settles else Returned(call, result))
+                self._post(Returned() if settles else Returned(call, result))
             return call if settles else None

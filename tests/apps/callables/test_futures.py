@@ -37,6 +37,9 @@ class Idle:
         if self._over:
             raise LocalError("the run is over")
 
+    def _post_beyond_limit(self, _value: Any) -> None:
+        pass
+
     def run(self, _framework: Any) -> None:
         self.over.wait(LIMIT_S)
 

@@ -8,16 +8,21 @@ import queue
 import socket
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.actors import callbacks
 from mesos_actor.apps.callables.content import CallContent, Content
+from mesos_actor.apps.callables.framework import Closing
 from mesos_actor.apps.callables.framing import framed, read_framed
+from mesos_actor.apps.callables.futures import Calls
 from mesos_actor.apps.callables.loans import UNREAD, Returned
 from mesos_actor.apps.callables.local_channel import MAX_LOCAL_CALL_BYTES, LocalChannel
 from mesos_actor.apps.callables.wire import ENDED, LaneAddress, channel_name
 from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.runtime.logs import MemoryLog
 
 CALL = CallContent(Content([b"call"]))
 PATIENCE_S = 60
@@ -26,9 +31,11 @@ PATIENCE_S = 60
 class Loan:
     """A channel that has borrowed `lease`. `told` gets what it posts, and the calls that it settles."""
 
-    def __init__(self, results: Path) -> None:
+    def __init__(self, results: Path, channel: LocalChannel | None = None) -> None:
         self.told: queue.SimpleQueue[Returned | tuple[int, bytes]] = queue.SimpleQueue()
-        self.channel = LocalChannel(self.told.put, lambda number, result, _: self.told.put((number, result[0])))
+        self.channel = channel or LocalChannel(
+            self.told.put, lambda number, result, _: self.told.put((number, result[0]))
+        )
         found = results.stat()
         self.address = LaneAddress("", "", boot_id(), os.fsencode(results), (found.st_dev, found.st_ino))
         self.listener = socket.socket(socket.AF_UNIX)
@@ -108,6 +115,22 @@ def test_a_signal_handlers_exception_never_sends_a_call_twice(
     loan.process.close()
 
     assert loan.next() == (7, ENDED)
+
+
+def test_a_full_queue_of_posts_loses_neither_the_lease_nor_the_shutdown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(callbacks, "MAX_POSTED", 0)
+    calls = Calls(10, MemoryLog())
+    scheduler: Any = callbacks.Callbacks()
+    calls.framework = scheduler
+    loan = Loan(tmp_path, calls.channel)
+    with loan.listener, loan.process, contextlib.closing(loan.channel):
+        loan.channel.send(7, CALL)
+    calls.close()
+
+    returned, closing = scheduler._posted
+    assert (returned.call.number, closing) == (7, Closing(drop=False))
 
 
 def test_other_calls_are_left_to_the_scheduler(loan: Loan) -> None:

@@ -9,10 +9,15 @@ high-water mark beside the log (runtime/high_water.py) stores the written length
 distinguishes a torn tail from the loss of durable data. After such a loss, all readable records are recovered, `damage`
 describes the gaps, and the file is kept as `<name>.damaged`. Standard library and msgpack only: the launcher imports
 this.
+
+Compaction writes the live records to `<name>.new`, which another thread syncs and renames. Meanwhile every record is
+written to both files, so a launcher crash loses nothing, whichever has the name. The next sync includes the directory;
+until then, a host crash may bring back the old file, which has all that was ever synced.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import zlib
 from collections.abc import Iterable
@@ -132,10 +137,47 @@ def read_former(data: bytes) -> tuple[list[list[Any]], int]:
     return records, at
 
 
+def _append(descriptor: int, log: bytes, at: int, records: Iterable[list[Any]]) -> int:
+    """Write `records` at offset `at` of a log, after the header if `at` is 0. Returns the end. Raises OSError."""
+    data = bytearray(b"" if at else head(log))
+    for record in records:
+        data += frame(record, log, at + len(data))
+    written = os.pwrite(descriptor, data, at)
+    if written < len(data):
+        written += os.pwrite(descriptor, data[written:], at + written)
+    if written < len(data):
+        raise OSError(28, "no space left for the launcher's log")
+    return at + written
+
+
+class _Replacement:
+    """The file that is about to replace a log. Raises OSError, leaving no file."""
+
+    def __init__(self, directory: int, name: str, records: Iterable[list[Any]]) -> None:
+        self._directory, self.name = directory, f"{name}.new"
+        self.log = os.urandom(_ID_BYTES)
+        self.descriptor = os.open(
+            self.name, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600, dir_fd=directory
+        )
+        try:
+            self.size_bytes = self.first_bytes = _append(self.descriptor, self.log, 0, records)
+        except OSError:
+            self.discard()
+            raise
+
+    def discard(self) -> None:
+        os.close(self.descriptor)
+        with contextlib.suppress(OSError):  # nothing reads it, and the next rewrite truncates it
+            os.unlink(self.name, dir_fd=self._directory)
+
+
 class ExitLog:
     """One open log in a directory given by descriptor. Raises LogDamaged and OSError when it cannot be opened.
 
     With `salvage`, the readable records of a damaged log are recovered, and `damage` describes the gaps.
+
+    `sync_files` and `install_rewrite` wait for the disk. One of them at a time may run on another thread, while this
+    one adds and flushes records.
     """
 
     def __init__(self, directory: int, name: str, salvage: bool = False) -> None:
@@ -145,6 +187,10 @@ class ExitLog:
         self._pending: list[list[Any]] = []
         self._boot = zlib.crc32(boot_id().encode())
         self._synced_bytes = 0
+        self._replacement: _Replacement | None = None
+        #: The descriptor of a replaced file. Closing it frees its blocks, which may wait for the disk.
+        self._replaced: int | None = None
+        self._is_name_synced = False
         self.size_bytes = 0
         self.recovered: list[list[Any]] = []
         #: Bytes truncated because they did not form a complete record.
@@ -189,7 +235,6 @@ class ExitLog:
         os.ftruncate(self._descriptor, good)
         self.size_bytes = good
         self.sync()
-        os.fsync(self._directory)
 
     def _safe_bytes(self, mark: Mark | None) -> int:
         """The minimum valid length of the log: the written length in the same boot, else the synced length."""
@@ -214,41 +259,38 @@ class ExitLog:
         """Write the pending records. Raises OSError (usually a full disk); the next flush then retries them."""
         if not self._pending:
             return
-        data = bytearray()
-        for record in self._pending:
-            data += frame(record, self._log, self.size_bytes + len(data))
+        replacement = self._replacement
         try:
-            written = os.pwrite(self._descriptor, data, self.size_bytes)
-            if written < len(data):
-                written += os.pwrite(self._descriptor, data[written:], self.size_bytes + written)
-            if written < len(data):
-                raise OSError(28, "no space left for the launcher's log")
+            size_bytes = _append(self._descriptor, self._log, self.size_bytes, self._pending)
+            if replacement is not None:
+                at = replacement.size_bytes
+                replacement.size_bytes = _append(replacement.descriptor, replacement.log, at, self._pending)
         except OSError:
             os.ftruncate(self._descriptor, self.size_bytes)
+            if replacement is not None:
+                os.ftruncate(replacement.descriptor, replacement.size_bytes)
             raise
-        self.size_bytes += written
+        self.size_bytes = size_bytes
         self._pending.clear()
         self._set_mark()
 
     def sync(self) -> None:
         """Sync the written records to disk. Raises OSError."""
+        self.sync_files()
+        self.note_synced(self.size_bytes)
+
+    def sync_files(self) -> None:
+        """The part of `sync` that waits for the disk. Raises OSError."""
+        self._close_replaced()
         os.fdatasync(self._descriptor)
-        self.note_synced(self.position)
+        if not self._is_name_synced:
+            os.fsync(self._directory)
+            self._is_name_synced = True
 
-    @property
-    def position(self) -> tuple[bytes, int]:
-        """The log's id and its written length."""
-        return self._log, self.size_bytes
-
-    def duplicate(self) -> int:
-        """Return a new descriptor of the file, which stays open through a `rewrite`. Raises OSError."""
-        return os.dup(self._descriptor)
-
-    def note_synced(self, position: tuple[bytes, int]) -> None:
-        """Record that the log is synced up to an earlier `position`, unless it was rewritten since."""
-        if position[0] == self._log:
-            self._synced_bytes = position[1]
-            self._set_mark()
+    def note_synced(self, size_bytes: int) -> None:
+        """Record the success of a `sync_files` that began when the log had this length."""
+        self._synced_bytes = size_bytes
+        self._set_mark()
 
     def _set_mark(self) -> None:
         """Update the high-water mark. If the write fails, the previous mark is still valid."""
@@ -267,27 +309,42 @@ class ExitLog:
         del self._pending[pending:]
 
     def rewrite(self, records: Iterable[list[Any]]) -> None:
-        """Atomically replace the log's content with `records`. Raises OSError, leaving the old file intact."""
-        temporary = f"{self._name}.new"
-        flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-        descriptor = os.open(temporary, flags, 0o600, dir_fd=self._directory)
-        log = os.urandom(_ID_BYTES)
-        data = bytearray(head(log))
-        for record in records:
-            data += frame(record, log, len(data))
+        """Atomically replace the log's content with `records`, and wait for the disk. Raises OSError."""
+        self.begin_rewrite(records)
         try:
-            with os.fdopen(os.dup(descriptor), "wb") as file:
-                file.write(data)
-            os.fsync(descriptor)
-            os.rename(temporary, self._name, src_dir_fd=self._directory, dst_dir_fd=self._directory)
-            os.fsync(self._directory)
+            self.install_rewrite()
         except OSError:
-            os.close(descriptor)
+            self.end_rewrite(is_installed=False)
             raise
-        os.close(self._descriptor)
-        self._descriptor, self._log = descriptor, log
-        self.size_bytes = self._synced_bytes = len(data)
-        self._set_mark()
+        self.end_rewrite(is_installed=True)
+        self.sync()
+
+    def begin_rewrite(self, records: Iterable[list[Any]]) -> None:
+        """Write `records`, which stand for all that was flushed, to a new file. Raises OSError, changing nothing."""
+        self._replacement = _Replacement(self._directory, self._name, records)
+
+    def install_rewrite(self) -> None:
+        """Sync the new file and give it the log's name. Raises OSError if the old file still has the name."""
+        assert self._replacement is not None
+        os.fsync(self._replacement.descriptor)
+        os.rename(self._replacement.name, self._name, src_dir_fd=self._directory, dst_dir_fd=self._directory)
+
+    def end_rewrite(self, is_installed: bool) -> None:
+        """Continue with the one file that has the log's name. If that is the new one, a sync should follow."""
+        replacement, self._replacement = self._replacement, None
+        assert replacement is not None
+        if not is_installed:
+            replacement.discard()
+            return
+        self._close_replaced()
+        self._replaced, self._is_name_synced = self._descriptor, False
+        self._descriptor, self._log, self.size_bytes = replacement.descriptor, replacement.log, replacement.size_bytes
+        self.note_synced(replacement.first_bytes)
+
+    def _close_replaced(self) -> None:
+        replaced, self._replaced = self._replaced, None
+        if replaced is not None:
+            os.close(replaced)
 
     def forget_damage(self) -> None:
         """Clear the damage record so that the next launcher does not report it. Raises OSError."""
@@ -296,6 +353,10 @@ class ExitLog:
             self.flush()
 
     def close(self) -> None:
+        """Close the files. No other thread may be using them."""
+        if self._replacement is not None:
+            os.close(self._replacement.descriptor)
+        self._close_replaced()
         os.close(self._descriptor)
         os.close(self._mark)
 

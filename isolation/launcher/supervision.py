@@ -21,14 +21,14 @@ import heapq
 import os
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from mesos_actor.isolation.launcher import cgroup_members
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.adoption import Adoption
 from mesos_actor.isolation.launcher.container import Container, replay, signal_one
-from mesos_actor.isolation.launcher.exit_log import COMPACT_ABOVE_BYTES, ExitLog
+from mesos_actor.isolation.launcher.exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog
 from mesos_actor.isolation.launcher.input_pipe import ENDED_WITH_LAUNCHER, NO_INPUT, InputPipe
 from mesos_actor.isolation.launcher.log_sync import LogSync
 from mesos_actor.isolation.launcher.spawn import Program, SpawnError, spawn
@@ -67,7 +67,7 @@ class Watcher:
         #: Running containers, by the last two components of their cgroup path.
         self._cgroups: dict[tuple[str, str], Container] = {}
         self._log_retry_at: float | None = None
-        self.sync = LogSync(log, say)
+        self.sync = LogSync(log, self.flush, say)
         self.events: list[dict[str, Any]] = []
 
     def recover(self) -> None:
@@ -100,7 +100,7 @@ class Watcher:
         container = Container(container_id, program.cwd, program.cgroup_directory)
         container.fed = program.input
         self._log.add(container.intent())
-        if self._write():
+        if self.flush():
             self._launch_one(container_id, program)
             return
         self._log.drop_after(mark)
@@ -377,7 +377,8 @@ class Watcher:
                 looked = True
             self._signal_family(container, signal.SIGKILL)
         self.adoption.on_time()
-        self.sync.on_time(now)
+        is_long = self._log.size_bytes > COMPACT_ABOVE_BYTES + 2 * _RECORDS_BYTES * len(self.containers)
+        self.sync.on_time(now, self._live_records() if is_long else None)
 
     def next_time(self) -> float | None:
         """When `on_time` or `flush` is due, on the monotonic clock."""
@@ -450,7 +451,8 @@ class Watcher:
             self.sync.acknowledged(container_id)
             self._log.add(["forget", container_id])
 
-    def _write(self) -> bool:
+    def flush(self) -> bool:
+        """Write pending records. Returns False if the write failed: send no events, and retry at `next_time`."""
         try:
             self._log.flush()
         except OSError as error:
@@ -461,15 +463,9 @@ class Watcher:
         self._log_retry_at = None
         return True
 
-    def flush(self) -> bool:
-        """Write pending records. Returns False if the write failed: send no events, and retry at `next_time`."""
-        if not self._write():
-            return False
-        if self._log.size_bytes > COMPACT_ABOVE_BYTES + 2 * _RECORDS_BYTES * len(self.containers):
-            records = [["boot", tree.boot_id()]]
-            records += [record for container in self.containers.values() for record in container.records()]
-            try:
-                self._log.rewrite(records)
-            except OSError as error:
-                self._say(f"cannot rewrite the exit log, it stays long: {error}")
-        return True
+    def _live_records(self) -> Iterator[list[Any]]:
+        yield ["boot", tree.boot_id()]
+        if self._log.damage:
+            yield [DAMAGED, self._log.damage]
+        for container in self.containers.values():
+            yield from container.records()

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.isolation.launcher import supervision
 from mesos_actor.isolation.launcher.exit_log import ExitLog
 from mesos_actor.isolation.launcher.log_sync import SYNC_AFTER_S
 from mesos_actor.isolation.launcher.supervision import Watcher
@@ -89,12 +90,30 @@ def test_exits_during_a_sync_are_reported_and_get_the_next_one(bench: Bench) -> 
     assert (bench.synced_bytes(), bench.syncs) == (second_bytes, 2)
 
 
-def test_a_sync_says_nothing_about_a_log_that_was_rewritten_meanwhile(bench: Bench) -> None:
+def test_a_compaction_waits_for_the_running_sync_and_goes_before_the_next(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     bench.end("a")
     bench.watcher.on_time()
-    bench.log.rewrite([])
+    monkeypatch.setattr(supervision, "COMPACT_ABOVE_BYTES", -10_000)
+    bench.watcher.forget("a")
+    long_bytes = bench.end("b")
+    bench.watcher.on_time()
+    assert not (bench.path / "exits.log.new").exists()
+    bench.synced_bytes()
+    bench.watcher.on_time()
 
-    assert (bench.synced_bytes(), bench.said) == (bench.log.size_bytes, [])
+    assert bench.synced_bytes() == (bench.path / "exits.log").stat().st_size < long_bytes
+    assert (bench.syncs, bench.said) == (2, [])
+
+
+def test_a_sync_covers_the_exits_of_its_own_turn(bench: Bench) -> None:
+    bench.end("a")
+    bench.watcher.never_ran("b")
+    bench.watcher.on_time()
+    assert bench.watcher.flush()
+
+    assert (bench.synced_bytes(), bench.watcher.next_time()) == (bench.log.size_bytes, None)
 
 
 def test_a_failed_sync_is_logged_and_not_marked(bench: Bench) -> None:

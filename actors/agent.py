@@ -27,6 +27,7 @@ from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import (
     StatusUpdates,
 )
+from mesos_actor.actors.agent_parts.task_queues import TaskQueues
 from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
 from mesos_actor.actors.agent_parts.workload import Workload
@@ -50,6 +51,7 @@ from mesos_actor.protocol.messages.agents import (
     ShutdownAgent,
 )
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.capabilities import AGENT_CAPABILITIES
 from mesos_actor.protocol.messages.containers import (
     CollectGarbage,
     ContainerFailed,
@@ -60,7 +62,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.records import AgentIdentityRecord
 from mesos_actor.protocol.messages.reload import ApplySettings
-from mesos_actor.protocol.messages.values import AGENT_CAPABILITIES, AgentInfo
+from mesos_actor.protocol.messages.values import AgentInfo
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason
@@ -78,6 +80,7 @@ PARTS = (
     StatusUpdates,
     Executors,
     Tasks,
+    TaskQueues,
     ClientRequests,
     DiskPressure,
     ExecSessions,
@@ -105,7 +108,10 @@ class Agent(Actor):
         self.conditions = Conditions(self._tell_conditions)
         self.resources = AgentResources(settings, self.registration, self.workload, self.conditions)
         self.executors = Executors(settings, self.registration, self.reports, self.workload, self.resources)
-        self.tasks = Tasks(settings, self.registration, self.reports, self.executors, self.workload, self.resources)
+        self.queues = TaskQueues(self.registration, self.reports, self.workload, self.conditions)
+        self.tasks = Tasks(
+            settings, self.registration, self.reports, self.executors, self.workload, self.resources, self.queues
+        )
         self.accountant = self.reports.accountant
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
         self.questions = ClientRequests(settings, self.workload)
@@ -125,6 +131,7 @@ class Agent(Actor):
                 self.checks,
                 self.sessions.audit,
                 self.tasks.delays,
+                self.queues,
                 self.access,
                 self.resources,
                 self.accountant,
@@ -216,6 +223,7 @@ class Agent(Actor):
 
     def _introduction(self, ctx: Context, registration: Registration) -> RegisterAgent:
         """Build the registration message: the agent's identity and its whole workload."""
+        self.queues.drop_all(ctx)
         settings = self.settings
         mailbox = address(ctx.node, ctx.name)
         identity = registration.identity

@@ -32,8 +32,9 @@ PINNED = {
     "hyperqueue": ("hyperqueue==0.27.0",),
 }
 NOTES = {
-    OURS: "encrypted; command tasks are synced to disk; calls run at most once, and are not synced",
-    "no-lane": "ClusterExecutor(lane=False), with a tenth of the calls; every call is a task that is synced to disk",
+    OURS: "encrypted; command tasks are queued and synced to disk; calls run at most once, and are not synced",
+    "no-lane": "ClusterExecutor(lane=False), with a tenth of the calls; every call is a task that is synced to disk; "
+    "command tasks are not queued",
     "pool": "ProcessPoolExecutor; one host, nothing on disk; a dead worker fails all calls",
     "ray": "not encrypted, nothing synced; a lost call runs again; has no `map`, so both rows show the same run",
     "dask": "not encrypted, nothing synced; a lost call runs again",

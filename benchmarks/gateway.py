@@ -103,7 +103,7 @@ def tasks(divisor: int) -> None:
     with gateway_with(0) as gateway:
         cluster = gateway.cluster
         cluster.add_agent("agent", "cpus:64;mem:512;disk:1000")  # 64 tasks at a time, for both schedulers
-        own_rate, _ = asyncio.run(throughput(cluster, count))
+        own_rate, _ = asyncio.run(throughput(cluster, count, queues=False))
         env = os.environ | {"PYTHONPATH": clients, "MESOS_PRINCIPAL": "cluster", "MESOS_SECRET": gateway.secret}
         start_s = min(run_pymesos(cluster, 1, env) for _ in range(2))
         gateway_s, client_s = cpu_s(gateway.pid), sum(os.times()[2:4])

@@ -1,6 +1,6 @@
 """Measures command tasks end to end, compared with `xargs` in the same run.
 
-    python benchmarks/tasks.py [--tasks 2000 10000] [--rounds 3] [--slots 64] [--latency 200]
+    python benchmarks/tasks.py [--tasks 2000 10000] [--rounds 3] [--slots 64] [--latency 200] [--no-queues]
 
 One master, one agent with `--slots` slots, one framework in this process: real processes, CURVE on, every launch and
 update persisted before it is forwarded. Throughput: all tasks submitted at once, until the last FINISHED has arrived.
@@ -18,11 +18,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from itertools import product
 
 from local_cluster import LocalCluster, cpu_s, local_cluster, quiet
 
 from mesos_actor import Command, Framework, Offer, Resources, Status, Task, TaskState
 from mesos_actor.actors.schedulers.placement import fill
+from mesos_actor.actors.schedulers.queue_sizer import QueueSizer
+from mesos_actor.protocol.ids import TaskId
 from mesos_actor.runtime.session import running
 
 WANTED = Resources.of(cpus=1, mem=1)
@@ -30,11 +33,12 @@ TRUE = Command(argv=("/bin/true",))
 
 
 class Trues(Framework):
-    """Runs the posted number of `/bin/true` tasks as fast as possible."""
+    """Runs the posted number of `/bin/true` tasks as fast as possible. With `queues`, as the batch scheduler does."""
 
     roles = ("*",)
 
-    def __init__(self) -> None:
+    def __init__(self, queues: bool = True) -> None:
+        self.queues = QueueSizer() if queues else None
         self.waiting = 0
         self.unfinished = 0
         self.number = 0
@@ -75,14 +79,24 @@ class Trues(Framework):
             offer = self.held.pop()
             bundles, _ = fill(offer.resources, WANTED, 0, self.waiting)
             tasks = []
-            for bundle in bundles:
+            queued = self.queues.size(offer, len(bundles), self.waiting) if self.queues else 0
+            for bundle, place in product(bundles, range(1 + queued)):
                 self.number += 1
-                tasks.append(Task(task_id=f"t{self.number}", resources=bundle, command=TRUE))  # type: ignore[arg-type]
+                tasks.append(Task(TaskId(f"t{self.number}"), bundle, TRUE, queued=place > 0))
+            if self.queues:
+                self.queues.launched(tasks, self.now_s)
             self.waiting -= len(tasks)
             self.accept(offer, tasks, refuse_s=0)
 
     def on_update(self, status: Status) -> None:
+        was_queued = self.queues is not None and status.task_id in self.queues.queued
+        if self.queues:
+            self.queues.note(status, self.now_s)
         if status.state is TaskState.RUNNING:
+            return
+        if was_queued and status.state is TaskState.DROPPED:
+            self.waiting += 1
+            self.place()
             return
         if status.state is not TaskState.FINISHED:
             self.failed += 1
@@ -101,9 +115,9 @@ def xargs(tasks: int) -> float:
     return tasks / (time.monotonic() - started)
 
 
-async def throughput(cluster: LocalCluster, tasks: int) -> tuple[float, dict[str, float]]:
+async def throughput(cluster: LocalCluster, tasks: int, queues: bool = True) -> tuple[float, dict[str, float]]:
     """Return tasks per second, and CPU milliseconds per task for each of our processes."""
-    framework = Trues()
+    framework = Trues(queues)
     async with running(framework, cluster.masters, key_dir=cluster.key_dir):
         await asyncio.wait_for(framework.ready.wait(), 30)
         before, own = cluster.cpu_s(), cpu_s(os.getpid())
@@ -142,6 +156,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--slots", type=int, default=64)
     parser.add_argument("--latency", type=int, default=200)
+    parser.add_argument("--no-queues", action="store_true", help="launch every task from an offer of its own resources")
     options = parser.parse_args()
     print(quiet())
     for tasks in options.tasks:
@@ -151,7 +166,7 @@ def main() -> None:
             theirs.append(xargs(tasks))
             with local_cluster() as cluster:
                 cluster.add_agent("agent", f"cpus:{options.slots};mem:{options.slots * 4};disk:1000")
-                rate, cost = asyncio.run(throughput(cluster, tasks))
+                rate, cost = asyncio.run(throughput(cluster, tasks, not options.no_queues))
             ours.append(rate)
             costs.append(cost)
             print(

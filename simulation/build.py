@@ -32,6 +32,7 @@ from mesos_actor.simulation.checks.services import SERVICES
 from mesos_actor.simulation.checks.sharing import SHARING
 from mesos_actor.simulation.checks.starvation import STARVATION
 from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
+from mesos_actor.simulation.checks.task_queues import QueuedTasksTakeTurns
 from mesos_actor.simulation.checks.tasks import TASKS
 from mesos_actor.simulation.checks.user_actors import ActorInvariants
 from mesos_actor.simulation.checks.volumes import VOLUMES
@@ -47,6 +48,7 @@ ALONE_US = 5_000
 INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY, *JOBS),
     *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, HealthFollowsProbes, GroupsShareTheirFate),
+    QueuedTasksTakeTurns,
     SignalledAfterTheDelay,
     CopiesKeepTheirDistance,
     SandboxesArePrivate,

@@ -1,6 +1,7 @@
 """Status updates on an agent: persists and sends them, and removes tasks whose end is acknowledged.
 
-Every update is persisted and then sent, in one handler: the runtime holds the message until the record is on disk.
+Every update is persisted and then sent: the runtime holds the message until the record is on disk. The updates of a
+task queue are sent in batches, so that a short task costs one sync, and wakes neither the master nor its framework.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from mesos_actor.protocol.task_state import Reason, Source, TaskState
 CHECKS = local("checks")
 UPDATES_TIMER = "updates"
 SAVE_TIMER = "acknowledgements"
+BATCH_TIMER = "update-batch"
 COMPLETION_TIMER = "completion:"
 """Timer prefix, followed by the run id."""
 
@@ -45,11 +47,16 @@ SHRINK_AFTER_US = 1_000_000
 SAVE_AFTER_US = 500_000
 """Maximum delay before the acknowledgement of a non-terminal update is persisted."""
 
+BATCH_US = 25_000
+"""Maximum delay of RUNNING and FINISHED of a task that has others queued behind it."""
+
 MAX_UNHEARD = 1_000
 """Limit on ended tasks of removed frameworks that wait for a master. The next master gets older ones on request."""
 
 MAX_STREAMS_PER_TASK = 2
 """Limit on streams, as a multiple of `max_tasks`: dropped tasks have one too. Beyond it, a drop is sent only once."""
+
+_BATCHED = (TaskState.RUNNING, TaskState.FINISHED)
 
 
 class StatusUpdates:
@@ -63,6 +70,8 @@ class StatusUpdates:
         self._max_streams = settings.max_tasks * MAX_STREAMS_PER_TASK
         self._armed_us: int | None = None
         self._saving = False
+        #: updates that wait for the batch timer; any other update is sent after them
+        self._batch: list[tuple[Stream, Update]] = []
         #: ended tasks of removed frameworks, not yet reported to any master
         self._unheard: deque[TaskReport] = deque(maxlen=MAX_UNHEARD)
         #: reports of such tasks since the agent last registered
@@ -137,10 +146,36 @@ class StatusUpdates:
             stream.ended = run.report(whole=True)
         if run is not None and self.accountant.enabled:
             self.accountant.note(ctx, run, status)
+        if update is not None and run is not None and run.has_queue and status.state in _BATCHED:
+            self._add_to_batch(ctx, stream, update)
+            return
         ctx.persist(stream.record_key, self.streams.save(stream))
         if update is not None:
+            if self._batch:
+                self.on_batch_timer(ctx)
             ctx.send(self._registration.master, update)
             self._arm(ctx)
+
+    def _add_to_batch(self, ctx: Context, stream: Stream, update: Update) -> None:
+        """An end is persisted now, because the launcher is about to forget it. Recovery would find a start again."""
+        if stream.terminal:
+            ctx.persist(stream.record_key, self.streams.save(stream))
+        else:
+            self.streams.unsaved[stream.key] = stream
+        if not self._batch:
+            ctx.set_timer(BATCH_TIMER, BATCH_US)
+        self._batch.append((stream, update))
+
+    @timer(BATCH_TIMER)
+    def on_batch_timer(self, ctx: Context, _rest: str = "") -> None:
+        """Persist and send the batch. Without a master, `resume` sends its updates later."""
+        batch, self._batch = self._batch, []
+        for stream, update in batch:
+            if self.streams.unsaved.get(stream.key) is stream:
+                ctx.persist(stream.record_key, self.streams.save(stream))
+            if self.streams.connected and stream.pending:
+                ctx.send(self._registration.master, update)
+        self._arm(ctx)
 
     def end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Record that a task has fully terminated, and notify its framework unless that was removed."""
@@ -228,16 +263,24 @@ class StatusUpdates:
             else:
                 self._forget_stream(ctx, stream)
 
-    def drop(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId, reason: Reason, text: str) -> None:
+    def drop(
+        self,
+        ctx: Context,
+        framework_id: FrameworkId,
+        task_id: TaskId,
+        reason: Reason,
+        text: str,
+        state: TaskState = TaskState.DROPPED,
+    ) -> None:
         """Report reliably that this agent does not have the task. Only the update is persisted."""
         if (framework_id, task_id) in self.streams.streams:
             return
         if len(self.streams.streams) >= self._max_streams:
-            self.drop_once(ctx, self._registration.master, framework_id, task_id, reason, text)
+            self.drop_once(ctx, self._registration.master, framework_id, task_id, reason, text, state)
             return
         name = run_id(task_id, ctx.rng.getrandbits(48))
         stream = self.streams.open(framework_id, task_id, name)
-        status = self._dropped(ctx, task_id, reason, text, TaskState.DROPPED)
+        status = self._dropped(ctx, task_id, reason, text, state)
         status = replace(status, update_id=stream.next_update_id())
         self.record(ctx, stream, status)
 
@@ -317,6 +360,8 @@ class StatusUpdates:
         return self.unasked if self._has_registered and len(self._unheard) < MAX_UNHEARD else -1
 
     def _send(self, ctx: Context, updates: list[Update]) -> None:
+        if self._batch:
+            self.on_batch_timer(ctx)
         for update in updates:
             ctx.send(self._registration.master, update)
             if ctx.sometimes("update-sent-twice"):

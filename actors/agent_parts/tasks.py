@@ -30,6 +30,7 @@ from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.retained_data import TOO_MUCH_RETAINED
 from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import COMPLETION_TIMER, StatusUpdates
+from mesos_actor.actors.agent_parts.task_queues import TaskQueues
 from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.reservations.agent_resources import AgentResources
@@ -71,7 +72,9 @@ class Tasks:
         executors: Executors,
         workload: Workload,
         resources: AgentResources,
+        queues: TaskQueues,
     ) -> None:
+        self._queues = queues
         self._resources = resources
         self._settings = settings
         self._max_tasks = settings.max_tasks
@@ -95,7 +98,7 @@ class Tasks:
     # -- accept -----------------------------------------------------------------------------------------------------
 
     def run(self, ctx: Context, message: RunTasks) -> None:
-        """Persist each task, then launch it. Tasks that are already known are skipped."""
+        """Persist each task, then launch it. Tasks that are already known are skipped, and queued ones wait."""
         framework_id = message.framework_id
         if id_error(framework_id) is not None:
             ctx.warn("bad_framework_id", framework=framework_id)
@@ -106,14 +109,19 @@ class Tasks:
         streams, access = self._reports.streams.streams, self._workload.access
         version = message.resource_version
         has_operations = bool(version or self._resources.record.version)
+        first: TaskId | None = None
         for task in message.tasks:
-            if (framework_id, task.task_id) in streams or task.task_id in framework.runs:
+            first = first if task.queued and first is not None else task.task_id
+            key = (framework_id, task.task_id)
+            if key in streams or task.task_id in framework.runs or key in self._queues.waiting:
                 continue
             problem = task_error(task) or volume_refusal(task, framework.info.principal, self._docker_volumes)
             if problem is not None:
                 self._reports.drop_once(
                     ctx, master, framework_id, task.task_id, Reason.TASK_INVALID, problem, TaskState.ERROR
                 )
+            elif first != task.task_id:
+                self._queues.add(ctx, message, first, task)
             elif access.enforced and (
                 problem := access.launch_error(framework.info, message.role, task, self._pids_limit)
             ):
@@ -290,6 +298,8 @@ class Tasks:
         """Kill a task. A repeat can only shorten the grace period, which the containerizer and executor enforce."""
         run = self._workload.run(message.framework_id, message.task_id)
         if run is None:
+            if self._queues.kill(ctx, message.framework_id, message.task_id):
+                return
             if (message.framework_id, message.task_id) not in self._reports.streams.streams:
                 text = "The agent does not know this task"
                 self._reports.drop_once(
@@ -355,6 +365,7 @@ class Tasks:
 
     def shut_down_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Terminate all tasks and executors of a removed framework, and stop sending their updates."""
+        self._queues.forget_framework(ctx, framework_id)
         self._reports.forget_framework(ctx, framework_id)
         framework = self._workload.frameworks.get(framework_id)
         if framework is None or framework.leaving:
@@ -425,12 +436,16 @@ class Tasks:
         if run.task.group:
             has_failed = outcome.state is not TaskState.FINISHED
             self.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))
+        elif self._queues.behind and (order := self._queues.next_order(ctx, run)):
+            self.run(ctx, order)
+            self._queues.check_started(ctx, order)
 
     def on_missing(self, ctx: Context, missing: tuple[tuple[FrameworkId, TaskId], ...]) -> None:
         """Report reliably the tasks that the master expects here but that do not exist."""
         from_master = "The master had this task on the agent, but the agent does not know it"
         for framework_id, task_id in missing:
-            if self._workload.run(framework_id, task_id) is None and id_error(task_id) is None:
+            is_known = self._workload.run(framework_id, task_id) or (framework_id, task_id) in self._queues.waiting
+            if not is_known and id_error(task_id) is None:
                 self._reports.drop(ctx, framework_id, task_id, Reason.RECONCILIATION, from_master)
 
 

@@ -149,7 +149,7 @@ class UpdateStreams:
         self.connected = False
         self.streams: dict[TaskKey, Stream] = {}
         self.unsaved: dict[TaskKey, Stream] = {}
-        """Streams whose last acknowledgement is not in their record yet."""
+        """Streams whose last acknowledgement, or an unsent RUNNING, is not in their record yet."""
 
     def set_retries(self, retry_us: int, retry_max_us: int) -> None:
         """Change the retry intervals, also of the existing streams. A retry that is due keeps its time."""

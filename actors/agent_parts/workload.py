@@ -53,6 +53,7 @@ class TaskRun:
         "executor",
         "framework_id",
         "group_container",
+        "has_queue",
         "kill_grace_ms",
         "killed_by",
         "origin",
@@ -83,6 +84,8 @@ class TaskRun:
         self.kill_grace_ms: int | None = None
         #: the principal that requested the kill, unless the framework did
         self.killed_by = Principal("")
+        #: Tasks are queued behind it, so its updates may wait for theirs.
+        self.has_queue = False
         #: Its `max_completion_ms` has passed.
         self.overdue = False
         #: Its shutdown delay must pass before the first signal.

@@ -64,7 +64,7 @@ def _of_copies(state: ServiceState, now_us: int) -> Iterator[Fault]:
 
 def _of_batch(batch: Batch) -> Progress:
     groups, waiting = batch.state.groups.values(), [batch.state.groups[name] for name in batch.state.waiting()]
-    wanted, running = sum(group.spec.instances for group in groups), len(batch.state.running)
+    wanted, running = sum(group.spec.instances for group in groups), sum(group.started for group in groups)
     failed, skipped = sum(group.failed for group in groups), sum(group.skipped for group in groups)
     return Progress(
         wanted=wanted,

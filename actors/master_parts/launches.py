@@ -29,10 +29,11 @@ from mesos_actor.protocol.access import command_of
 from mesos_actor.protocol.ids import AgentId, ExecutorId, Role
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
+from mesos_actor.protocol.messages.capabilities import SECRETS_CAPABILITY
 from mesos_actor.protocol.messages.history import LaunchOrigin
 from mesos_actor.protocol.messages.scheduler import Accept, OperationResult, Update
 from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.messages.values import SECRETS_CAPABILITY, ExecutorInfo, Launch, Status, Task
+from mesos_actor.protocol.messages.values import ExecutorInfo, Launch, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.resources.operations import ResourceOperation
 from mesos_actor.protocol.resources.remainder import Remainder
@@ -41,6 +42,7 @@ from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from mesos_actor.protocol.validation import rules as validation
 from mesos_actor.protocol.validation.checks import unsupported_error
 from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
+from mesos_actor.protocol.validation.task_queue import queue_error, whole_queues
 
 TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""
@@ -49,6 +51,7 @@ FEW_TASKS = 4
 OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
 
+_NOTHING = Resources()
 _VOIDED = {
     "agent-lost": (Reason.AGENT_REMOVED, "Agent removed"),
     "agent-not-ready": (Reason.CONTAINER_LAUNCH_FAILED, "Agent launches nothing now; see `mesos-actor agents`"),
@@ -150,6 +153,8 @@ class Launches:
         grant = _Grant(self.cluster.agents[offers[0].agent_id], offers[0].role, total(one.resources for one in offers))
         executors = self._executors(framework, grant.agent)
         for launch in message.operations:
+            if any(task.queued for task in launch.tasks):
+                return "the tasks of a gang start together; unset 'queued'"
             problem = self._group_error(framework, grant, launch) if launch.tasks and launch.tasks[0].group else None
             if text := self._launch(ctx, framework, grant, launch.tasks, problem, executors)[1]:
                 return text
@@ -204,7 +209,7 @@ class Launches:
                 room = max(0, room - OPERATION_COST)
             tasks = launch.tasks
             if len(tasks) > room and not (room and tasks[0].group and len(tasks) <= MAX_GROUP_TASKS):
-                tasks = tasks[:room]
+                tasks = tasks[: whole_queues(tasks, room)]
             room = max(0, room - len(tasks))
             if isinstance(place, _Grant):
                 problem = self._group_error(framework, place, launch) if tasks and tasks[0].group else None
@@ -272,34 +277,35 @@ class Launches:
 
         With `rehearsed`, the executors that there would be, it changes only those and the grant.
         """
-        agent, role, rest = grant.agent, grant.role, grant.rest
+        agent, rest = grant.agent, grant.rest
         executors = self._executors(framework, agent) if rehearsed is None else rehearsed
         started: list[Task] = []
         secrets: dict[str, SecretValue] = {}
         run: Remainder | None = None  # stands for `rest` while the tasks are as large as the first
-        first_problem, access = "", self.cluster.access
+        first: tuple[Task, TaskEntry] | None = None  # the task behind which the next one can be queued
+        first_problem, is_enforced = "", self.cluster.access.enforced
         for task in tasks:
             valid = started[-1] if started else None
-            problem = group_problem or validation.task_error(task, framework.tasks, framework.unreachable, valid)
-            problem = problem or unsupported_error(task, agent.info)
-            if problem is None and task.group != tasks[0].group:
-                problem = MIXED
-            if problem is None and len(framework.tasks) >= self.settings.max_tasks_per_framework:
-                problem = f"Framework has {len(framework.tasks)} tasks, the most it may"
+            first = first if task.queued else None
+            if task.queued and first is None:  # the task before it was refused, or there is none
+                task = replace(task, queued=False)
+            problem = group_problem or self._task_error(framework, grant, task, tasks[0].group, valid)
+            denied = problem is None and is_enforced and self._denial(framework, grant, task, tasks)
             command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
-            if problem is None and (task.executor is not None or (command is not None and command.mounts)):
-                problem = shared_volumes_error(task, agent, role)
-            denied = problem is None and access.enforced and self._denial(framework, grant, task, tasks)
             if problem is None and not denied and (task.group or (command is not None and command.secrets)):
                 problem = self._secrets_error(grant, tasks if task.group else [task], secrets)
-            if problem is None and not denied and not (run and task.executor is None and run.take(task.resources)):
+            if problem is not None or denied:
+                problem = denied or problem
+            elif first is not None:
+                problem = queue_error(task, first[0], len(first[1].queue), agent.info)
+            elif not (run and task.executor is None and run.take(task.resources)):
                 rest, problem = validation.fits(task, executors, run.left() if run else rest)
                 run = Remainder(rest, task.resources) if valid is None and len(tasks) > FEW_TASKS else None
-            problem = denied or problem
             if problem is None:
                 started.append(task)
                 if rehearsed is None:
-                    self._start(ctx, framework, agent, role, task)
+                    entry = self._start(ctx, framework, grant, task, first and first[1])
+                    first = first or (task, entry)
                 if task.executor is not None:
                     executors[task.executor.executor_id] = task.executor
                 continue
@@ -311,15 +317,39 @@ class Launches:
             status = self._failed(ctx, framework, agent.agent_id, task, TaskState.ERROR, reason, problem)
             ctx.send(framework.address, Update(framework.framework_id, status))
         if started and rehearsed is None:
-            if agent.access_digest != access.digest:
-                agent.send_access(ctx, self.term.number, access)
-            version = "" if agent.ledger is None else agent.ledger.version
-            order = RunTasks(
-                self.term.number, framework.framework_id, framework.info, role, tuple(started), version, grant.origin
-            )
-            ctx.send(agent.address, replace(order, secrets=tuple(secrets.values())) if secrets else order)
+            self._order(ctx, framework, grant, tuple(started), tuple(secrets.values()))
         grant.rest = run.left() if run else rest
         return len(tasks) - len(started), first_problem
+
+    def _task_error(
+        self, framework: FrameworkEntry, grant: _Grant, task: Task, group: str, valid: Task | None
+    ) -> str | None:
+        """Why the task is invalid in a launch of `group` on this agent. `valid` has passed this check."""
+        problem = validation.task_error(task, framework.tasks, framework.unreachable, valid)
+        if problem := problem or unsupported_error(task, grant.agent.info):
+            return problem
+        if task.group != group:
+            return MIXED
+        if len(framework.tasks) >= self.settings.max_tasks_per_framework:
+            return f"Framework has {len(framework.tasks)} tasks, the most it may"
+        if task.command is None or task.command.mounts:
+            return shared_volumes_error(task, grant.agent, grant.role)
+        return None
+
+    def _order(
+        self,
+        ctx: Context,
+        framework: FrameworkEntry,
+        grant: _Grant,
+        tasks: tuple[Task, ...],
+        secrets: tuple[SecretValue, ...],
+    ) -> None:
+        """Send the tasks to their agent, after the access table if that is new to the agent."""
+        agent, term = grant.agent, self.term.number
+        agent.send_access(ctx, term, self.cluster.access)
+        version = "" if agent.ledger is None else agent.ledger.version
+        order = RunTasks(term, framework.framework_id, framework.info, grant.role, tasks, version, grant.origin)
+        ctx.send(agent.address, replace(order, secrets=secrets) if secrets else order)
 
     def _denial(self, framework: FrameworkEntry, grant: _Grant, task: Task, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch the task, or another task of its group."""
@@ -334,8 +364,11 @@ class Launches:
             return f"Agent {grant.agent.info.hostname} is of a release without secrets; upgrade it"
         return self.cluster.secrets.resolve(grant.role, names, found)
 
-    def _start(self, ctx: Context, framework: FrameworkEntry, agent: AgentEntry, role: Role, task: Task) -> None:
-        executor = task.executor
+    def _start(
+        self, ctx: Context, framework: FrameworkEntry, grant: _Grant, task: Task, behind: TaskEntry | None
+    ) -> TaskEntry:
+        """Enter the task, which holds its resources unless it is queued `behind` another."""
+        agent, role, executor = grant.agent, grant.role, task.executor
         entry = TaskEntry(
             self.cluster.next_number(),
             framework.framework_id,
@@ -344,14 +377,19 @@ class Launches:
             task,
             ctx.now_us,
         )
-        entry.held = True
         self.cluster.enter_task(framework, agent, entry)
+        if behind is None:
+            entry.held = True
+        else:
+            entry.resources = _NOTHING
+            behind.queue += (entry,)
         if executor is not None:
             known_here = agent.executors.get(framework.framework_id, {})
             if executor.executor_id not in known_here:
                 new = ExecutorEntry(executor, role)
                 new.held = True
                 self.cluster.enter_executor(agent, framework.framework_id, new)
+        return entry
 
     def _drop(self, ctx: Context, framework: FrameworkEntry, void: _Void, tasks: Sequence[Task]) -> tuple[int, str]:
         """Report each of the tasks as not launched."""

@@ -25,6 +25,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role
 from mesos_actor.protocol.messages.agents import Ping, RegisterAgent
 from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS
+from mesos_actor.protocol.messages.capabilities import OPERATIONS_CAPABILITY
 from mesos_actor.protocol.messages.operations import (
     AcknowledgeOperation,
     ApplyOperations,
@@ -35,7 +36,6 @@ from mesos_actor.protocol.messages.operations import (
     ResourceState,
 )
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.protocol.messages.values import OPERATIONS_CAPABILITY
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation, apply, redacted
 from mesos_actor.protocol.senders import Sender

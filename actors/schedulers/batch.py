@@ -143,6 +143,7 @@ class Batch(Framework):
             tasks = self.state.place(offer, shares)
             self._keep()
             if tasks:
+                self.state.note_launch(tasks, self.now_s)
                 self.accept(offer, operations=launches(tasks), refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
                 self.on_launched(tasks, offer)
             else:
@@ -151,7 +152,7 @@ class Batch(Framework):
     def on_update(self, status: Status) -> None:
         if is_sidecar(status.task_id):
             return
-        known = self.state.note(status)
+        known = self.state.note(status, self.now_s)
         self._keep()
         if known:
             self.on_progress(status)

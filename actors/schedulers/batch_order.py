@@ -22,6 +22,7 @@ from mesos_actor.actors.schedulers.dependencies import (
     verdict,
 )
 from mesos_actor.actors.schedulers.placement import fill
+from mesos_actor.actors.schedulers.queue_sizer import QueueSizer
 from mesos_actor.actors.schedulers.scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from mesos_actor.actors.schedulers.specs import BatchSpec, TaskSpec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
@@ -74,6 +75,7 @@ class Group:
         "limits",
         "opened",
         "placement",
+        "queues",
         "ready",
         "remaining",
         "resources",
@@ -115,6 +117,14 @@ class Group:
         self.running = 0
         #: How it ended: `finished`, `failed` or `skipped`; empty before.
         self.result = ""
+        #: None if its tasks are never queued: their number or their places matter, or they listen on ports.
+        is_bound = spec.gang or spec.max_running or spec.sidecar or spec.ports or self.placement.relations
+        self.queues = None if is_bound or spec.fixed_ports() else QueueSizer()
+
+    @property
+    def started(self) -> int:
+        """Number of instances whose task is believed to be running, and is not queued behind another."""
+        return self.running - (len(self.queues.queued) if self.queues else 0)
 
     def launchable(self) -> int:
         """How many instances could be launched now, if there were room for them."""

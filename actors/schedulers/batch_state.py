@@ -9,6 +9,7 @@ is derived from these records and the spec.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import groupby, product
 from typing import TypeVar
 
 import msgspec
@@ -144,10 +145,11 @@ class BatchState(BatchOrder):
             if bundles and (group.placement.relations or has_zone(offer)):
                 self.sites.note(offer)
             site = self.sites[offer.agent_id]
-            for bundle in bundles:
+            queued = group.queues.size(offer, len(bundles), most) if group.queues else 0
+            for bundle, place in product(bundles, range(1 + queued)):
                 instance = (group.spec.name, group.ready[0])
                 record = self._next_attempt(instance, offer.agent_id)
-                task = self._task(group, instance, record, bundle)
+                task = self._task(group, instance, record, bundle, queued=place > 0)
                 size = task_bytes(task)
                 if size > MAX_TASKS_BYTES:
                     self._never_fits(instance, record, size)
@@ -206,7 +208,7 @@ class BatchState(BatchOrder):
         self.over(instance, record, f"{self.named(instance)} ERROR: {too_long('its task', size)}")
         self.settle()
 
-    def _task(self, group: Group, instance: tuple[str, int], record: Kept, resources: Resources) -> Task:
+    def _task(self, group: Group, instance: tuple[str, int], record: Kept, resources: Resources, queued: bool) -> Task:
         task_id = self._task_id(instance, record.attempt)
         command, _ = group.spec.port_command(group.command, resources)
         command.env[INDEX] = str(instance[1])
@@ -219,6 +221,7 @@ class BatchState(BatchOrder):
             kill_grace_ms=group.grace_ms,
             max_completion_ms=group.limit_ms,
             limits=group.limits,
+            queued=queued,
         )
         return group.spec.with_sidecars(group.spec.with_checks(task))
 
@@ -229,21 +232,30 @@ class BatchState(BatchOrder):
 
     # -- news ------------------------------------------------------------------------------------------------------
 
-    def note(self, status: Status) -> bool:
+    def note_launch(self, tasks: Sequence[Task], now_s: float) -> None:
+        """Start to time the result of `place`. Tasks are queued only once some have been timed."""
+        for name, some in groupby(tasks, lambda task: self.running[task.task_id][0]):
+            if queues := self.groups[name].queues:
+                queues.launched(list(some), now_s)
+
+    def note(self, status: Status, now_s: float = 0.0) -> bool:
         """Process an update. Returns False if the task is not a current attempt of this batch and should not run."""
         instance = self.running.get(status.task_id)
         if instance is None:
             self._came_back(status)
             return False
         record, group, failure = self.instances[instance], self.groups[instance[0]], self.failure
+        was_queued = group.queues is not None and status.task_id in group.queues.queued
+        if group.queues is not None:
+            group.queues.note(status, now_s)
         if status.state is TaskState.FINISHED:
             self._ended(status.task_id, instance, Kept("done", record.attempt, record.failures))
         elif record.state == "cancelling" and (is_lost(status) or is_terminal(status.state)):
             self._ended(status.task_id, instance, Kept("cancelled", record.attempt, record.failures))
         elif (self.outcome or group.given_up) and (is_lost(status) or is_terminal(status.state)):
             self._ended(status.task_id, instance, Kept("skipped", record.attempt, record.failures))
-        elif status.state is TaskState.DROPPED and status.reason is Reason.TASK_UNAUTHORIZED:
-            self._ended(status.task_id, instance, record)  # its principal has as many tasks as it may
+        elif status.state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED):
+            self._ended(status.task_id, instance, record)  # not a loss; its principal may have too many tasks
             self._again(instance)
         elif group.spec.gang and status.state is TaskState.KILLED and not (status.killed_by or status.healthy is False):
             self._killed_with_gang(status, instance, record)
@@ -353,6 +365,6 @@ class BatchState(BatchOrder):
     def progress(self) -> list[tuple[str, int, int, int]]:
         """(group, done, running, instances) for each group, in the order of the spec."""
         return [
-            (spec.name, spec.instances - group.remaining, group.running, spec.instances)
+            (spec.name, spec.instances - group.remaining, group.started, spec.instances)
             for spec, group in ((spec, self.groups[spec.name]) for spec in self.spec.task)
         ]

@@ -239,6 +239,9 @@ class Task(Value, frozen=True):
     sidecar: bool = False
     """The task only serves its group, and is killed after the group's last other task has ended. If a sidecar fails,
     the other tasks end as FAILED. (Mesos: none)"""
+    queued: bool = False
+    """Run after the previous task of its Launch has finished, on that task's resources; DROPPED if that takes more than
+    a second. See `Offer.max_queued`. (Mesos: none)"""
 
     @property
     def has_checks(self) -> bool:
@@ -296,6 +299,8 @@ class Offer(Value, frozen=True):
     """How many agents are on offer only to other frameworks, and may follow soon. Set in the first offer only."""
     shared_volumes: Resources = Resources()
     """The agent's shared volumes that the role may use, even if they are in use. See `Command.mounts`."""
+    max_queued: int = 0
+    """How many tasks may be queued behind one task (`Task.queued`); 0 if the master or the agent is too old."""
 
 
 class Launch(Value, frozen=True):
@@ -410,13 +415,6 @@ class Condition(Value, frozen=True):
     """True: the agent's resources are not offered while the condition lasts."""
 
 
-CHECKS_CAPABILITY = "checks"
-GROUPS_CAPABILITY = "task_groups"
-OPERATIONS_CAPABILITY = "resource_operations"
-SECRETS_CAPABILITY = "secrets"
-AGENT_CAPABILITIES = (CHECKS_CAPABILITY, GROUPS_CAPABILITY, OPERATIONS_CAPABILITY, SECRETS_CAPABILITY)
-
-
 class AgentInfo(Value, frozen=True):
     """Describes an agent. (Mesos: SlaveInfo)"""
 
@@ -433,7 +431,7 @@ class AgentInfo(Value, frozen=True):
     http_port: int = 0
     """The HTTP port on the host of `address`; 0: none."""
     capabilities: Few[Id[str]] = ()
-    """The features of tasks that the agent supports, and that older agents would ignore."""
+    """See capabilities.py."""
 
 
 class TaskReport(Value, frozen=True):

@@ -6,7 +6,8 @@ from collections.abc import Container, Sequence
 
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS
-from mesos_actor.protocol.messages.values import GROUPS_CAPABILITY, AgentInfo, Command, GroupVolume, Task
+from mesos_actor.protocol.messages.capabilities import GROUPS_CAPABILITY
+from mesos_actor.protocol.messages.values import AgentInfo, Command, GroupVolume, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.checks import unsupported_error

@@ -88,12 +88,15 @@ class RunJob(Step, frozen=True):
 
     kind: JobKind = "batch"
     instances: int = 2
+    milliseconds: int = 3_000
+    """How long each task of a batch sleeps."""
 
     def spec(self, name: str) -> dict[str, Any]:
         """Return the job's definition."""
         if self.kind == "service":
             return Serve(self.at_us, self.instances, checked=True).spec(name)
-        task = {"name": "a", "command": ["sleep", "3"], "instances": self.instances, "mem": 32, "retries": 1_000}
+        command = ["sleep", f"{self.milliseconds / 1_000:g}"]
+        task = {"name": "a", "command": command, "instances": self.instances, "mem": 32, "retries": 1_000}
         return {"name": name, "task": [task]} | ({"schedule": "* * * * *"} if self.kind == "cron" else {})
 
 

@@ -22,6 +22,7 @@ from mesos_actor.simulation.cluster.workload import (
     Intrude,
     Redefine,
     RunCommands,
+    RunJob,
     Serve,
     Submit,
     draw,
@@ -55,6 +56,7 @@ from mesos_actor.simulation.world.world import InvariantViolation, NotReached
 
 INTRUDED = 0.15
 """Probability that a random run has a hostile client."""
+WITH_SHORT_TASKS = 0.1
 OPERATED = 0.35
 """Probability that a random run has jobs, checks and drains, and replicates its event journal."""
 WITH_VOLUMES = 0.2
@@ -247,6 +249,7 @@ def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
     trial, timed = _with_situations(rng, trial, timed)
     timed = _with_rot(random.Random(f"rot {seed}"), trial, timed)
     trial = _with_operations(_with_updates(_with_intruder(_with_volumes(_with_teams(_with_commands(trial))))))
+    trial = _with_short_tasks(trial, timed)
     plan = SeededPlan(seed, _draw_chances(rng), timed)
     return msgspec.structs.replace(trial, faults=tuple(timed)), plan
 
@@ -341,6 +344,16 @@ def _with_situations(rng: random.Random, trial: Trial, timed: list[Timed]) -> tu
             faults += more
     work.sort(key=lambda step: step.at_us)
     return msgspec.structs.replace(trial, work=tuple(work)), sorted(faults, key=lambda fault: fault.at_us)
+
+
+def _with_short_tasks(trial: Trial, timed: list[Timed]) -> Trial:
+    """Sometimes add a batch whose tasks are short enough to be queued, just before a fault."""
+    rng = random.Random(f"short tasks {trial.seed}")
+    if rng.random() >= WITH_SHORT_TASKS:
+        return trial
+    fault_us = rng.choice(timed).at_us if timed else rng.randrange(trial.bad_us)
+    step = RunJob(max(0, fault_us - rng.randrange(SECOND_US)), instances=150, milliseconds=20)
+    return msgspec.structs.replace(trial, work=tuple(sorted((*trial.work, step), key=lambda one: one.at_us)))
 
 
 def _with_intruder(trial: Trial) -> Trial:

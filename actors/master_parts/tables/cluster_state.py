@@ -271,9 +271,12 @@ class ClusterState:
         agent.used[key] = resources if before is None else before + resources
 
     def release(self, agent: AgentId, held: TaskEntry | ExecutorEntry, framework: FrameworkId) -> None:
-        """Free the resources of a task or executor at the next flush, if it holds any."""
+        """Free the resources of a task or executor at the next flush, if it holds any and no queued task takes them."""
         if held.held:
             held.held = False
+            if isinstance(held, TaskEntry) and held.queue and (heir := held.pass_on(self.agents.get(agent))):
+                self.changes.note(heir)
+                return
             resources = held.resources if isinstance(held, TaskEntry) else held.info.resources
             if resources:
                 self._freed.setdefault((framework, agent, held.role), []).append(resources)

@@ -9,7 +9,6 @@ from mesos_actor.actors.master_parts.tables.entries import AgentEntry, Framework
 from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
 from mesos_actor.protocol.ids import FrameworkId, Role, node_of
 from mesos_actor.protocol.resources.bundle import Resources, total
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 
 def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:
@@ -40,13 +39,14 @@ def _agent(cluster: ClusterState, agent: AgentEntry) -> Iterator[str]:
     if agent.connected and (not agent.registered or cluster.agent_at.get(agent.address) is not agent):
         yield f"{where} is connected, but not registered or not found at {agent.address}"
     held: dict[tuple[FrameworkId, Role], list[Resources]] = {}
+    queued = {one for task in agent.tasks if task.held for one in task.queue}
     for task in agent.tasks:
         framework = cluster.frameworks.get(task.framework_id)
         if framework is None or framework.tasks.get(task.task_id) is not task:
             yield f"{where} has task {task.task_id}, which framework {task.framework_id} does not have"
         if task.agent_id != agent.agent_id:
             yield f"{where} has task {task.task_id} of agent {task.agent_id}"
-        if task.held == (task.state in TERMINAL or task.state is TaskState.UNREACHABLE):
+        if task.held != (task.is_live and task not in queued):
             yield f"{where}: task {task.task_id} is {task.state} and held={task.held}"
         if task.held:
             held.setdefault((task.framework_id, task.role), []).append(task.resources)

@@ -26,11 +26,11 @@ from mesos_actor.protocol.ids import (
     UpdateId,
 )
 from mesos_actor.protocol.messages.agents import UpdateAccess
+from mesos_actor.protocol.messages.capabilities import OPERATIONS_CAPABILITY
 from mesos_actor.protocol.messages.hosts import Drain
 from mesos_actor.protocol.messages.progress import Progress
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
 from mesos_actor.protocol.messages.values import (
-    OPERATIONS_CAPABILITY,
     AgentInfo,
     Condition,
     Demand,
@@ -44,7 +44,7 @@ from mesos_actor.protocol.messages.values import (
 )
 from mesos_actor.protocol.ownership import EVICTORS, may_act_for
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 MAX_REFUSALS = 100
 """Refused launches remembered for a framework; the oldest is forgotten."""
@@ -72,6 +72,7 @@ class TaskEntry:
         "history",
         "killed_by",
         "number",
+        "queue",
         "reported",
         "resources",
         "role",
@@ -112,6 +113,8 @@ class TaskEntry:
         self.reported = UpdateId("")
         #: whether its resources are counted in its agent's `used`
         self.held = False
+        #: the tasks that get its resources next (`Task.queued`); until then their own `resources` are empty
+        self.queue: tuple[TaskEntry, ...] = ()
         #: the result of its last health check
         self.healthy: bool | None = None
         #: the principal that requested the kill, unless the framework did
@@ -123,6 +126,11 @@ class TaskEntry:
         #: (when, state, reason, message), oldest first
         self.history: list[Change] = [(now_us, state, "", "")]
 
+    @property
+    def is_live(self) -> bool:
+        """Whether the task holds resources, or is queued for them."""
+        return self.state not in TERMINAL and self.state is not TaskState.UNREACHABLE
+
     def with_killer(self, status: Status) -> Status:
         """The status to send to the framework. If another principal killed the task, it names that principal."""
         if status.state is not TaskState.KILLED:
@@ -132,6 +140,16 @@ class TaskEntry:
         if not self.killed_by:
             return status
         return replace(status, killed_by=self.killed_by, message=with_killer(status.message, self.killed_by))
+
+    def pass_on(self, agent: AgentEntry | None) -> TaskEntry | None:
+        """Give the resources and the rest of the queue to its first live task, and return that; None if all have ended.
+        Updates of different tasks can overtake each other, so any of them may have."""
+        queue, self.queue = self.queue, ()
+        for at, task in enumerate(queue, 1):
+            if task.is_live and agent is not None and task in agent.tasks:
+                task.resources, task.held, task.queue = self.resources, True, queue[at:]
+                return task
+        return None
 
     def note(self, now_us: int, state: TaskState, reason: str, message: str) -> None:
         """Remember a change."""

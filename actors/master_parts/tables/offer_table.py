@@ -15,6 +15,7 @@ from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
 from mesos_actor.protocol.messages.values import AgentInfo, Offer, Unavailability
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.task_queue import max_queued
 
 MAX_VOIDED = 10_000
 """Rescinded offers remembered with their reason, so that a late accept is told why; the oldest is forgotten."""
@@ -81,6 +82,7 @@ class OfferTable:
             agent.http_port,
             unavailability,
             shared_volumes=shared_volumes,
+            max_queued=max_queued(agent),
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None

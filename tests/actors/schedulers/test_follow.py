@@ -35,6 +35,10 @@ class Followed(FollowedBatch):
         #: (path, why)
         self.lost: list[tuple[str, str]] = []
 
+    @property
+    def now_s(self) -> float:
+        return 0.0
+
     def on_output_lost(self, status: Status, path: str, why: str) -> None:
         self.lost.append((path, why))
 

@@ -1,0 +1,158 @@
+"""Queued tasks on an agent: each starts when the task before it has finished, without a round trip to its framework.
+
+A queue is only in memory, like an order that is still on its way: a task is checked and persisted when it starts. After
+a restart, the master finds the rest missing. Queues are dropped before each registration, so every task that starts
+later is known to the leader.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from msgspec.structs import replace
+
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.protocol.ids import FrameworkId, TaskId
+from mesos_actor.protocol.messages.agents import RunTasks
+from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.validation.task_queue import QUEUE_TIMEOUT_US
+
+TIMER = "queue:"
+"""Timer prefix, followed by the queue's name."""
+NOT_STARTED = "the task before it was not started"
+
+
+class Queue:
+    """The tasks of `order` that wait for the end of the task `running`."""
+
+    __slots__ = ("name", "order", "running", "tasks")
+
+    def __init__(self, name: str, order: RunTasks, running: TaskId) -> None:
+        self.name = name
+        self.order = order
+        self.running = running
+        self.tasks: deque[Task] = deque()
+
+
+class TaskQueues:
+    """The queues of this agent. Each lasts at most QUEUE_TIMEOUT_US."""
+
+    def __init__(
+        self, registration: Registration, reports: StatusUpdates, workload: Workload, conditions: Conditions
+    ) -> None:
+        self._registration = registration
+        self._reports = reports
+        self._workload = workload
+        self._conditions = conditions
+        self._named: dict[str, Queue] = {}
+        #: Each queue by its running task, and by each of its waiting tasks.
+        self.behind: dict[tuple[FrameworkId, TaskId], Queue] = {}
+        self.waiting: dict[tuple[FrameworkId, TaskId], Queue] = {}
+
+    def add(self, ctx: Context, order: RunTasks, first: TaskId, task: Task) -> None:
+        """Queue a task behind `first`, or drop it if that does not run."""
+        framework_id = order.framework_id
+        queue = self.behind.get((framework_id, first))
+        if queue is None:
+            run = self._live_run(framework_id, first)
+            if run is None:
+                self._report(ctx, framework_id, task, NOT_STARTED)
+                return
+            run.has_queue = True
+            queue = Queue(run.container_id, order, first)
+            self.behind[framework_id, first] = self._named[queue.name] = queue
+            ctx.set_timer(TIMER + queue.name, QUEUE_TIMEOUT_US)
+        queue.tasks.append(task)
+        self.waiting[framework_id, task.task_id] = queue
+
+    def _live_run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
+        run = self._workload.run(framework_id, task_id)
+        return None if run is None or run.stream.terminal or run.executor is not None else run
+
+    def next_order(self, ctx: Context, ended: TaskRun) -> RunTasks | None:
+        """Return the order for the task that follows `ended`; call `check_started` after it. Returns None if no task
+        waits, or if the queue cannot go on and is dropped."""
+        framework_id = ended.framework_id
+        queue = self.behind.get((framework_id, ended.task.task_id))
+        if queue is None:
+            return None
+        if problem := self._problem(ended):
+            self._drop(ctx, queue, problem)
+            return None
+        task = queue.tasks.popleft()
+        del self.behind[framework_id, queue.running], self.waiting[framework_id, task.task_id]
+        queue.running = task.task_id
+        self.behind[framework_id, task.task_id] = queue
+        if not queue.tasks:
+            self._remove(ctx, queue)
+        return replace(queue.order, tasks=(task,))
+
+    def _problem(self, ended: TaskRun) -> str:
+        """Why no task may follow. A kill may be a preemption or a drain, which needs the resources."""
+        if ended.kill_grace_ms is not None:
+            return f"the task before it, {ended.task.task_id}, was killed"
+        if ended.stream.state is not TaskState.FINISHED:
+            return f"the task before it, {ended.task.task_id}, is {ended.stream.state}"
+        if not self._registration.connected:
+            return "the agent has no master"
+        condition = self._conditions.blocking
+        return "" if condition is None else f"the agent launches nothing now: {condition.text}"
+
+    def check_started(self, ctx: Context, order: RunTasks) -> None:
+        """Drop the rest of a queue if the agent has refused the result of `next_order`."""
+        key = (order.framework_id, order.tasks[0].task_id)
+        if key not in self.behind:
+            return
+        if (run := self._live_run(*key)) is None:
+            self._drop(ctx, self.behind[key], NOT_STARTED)
+        else:
+            run.has_queue = True
+
+    def kill(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId) -> bool:
+        """End one queued task as KILLED. Returns False if the task is not queued."""
+        queue = self.waiting.pop((framework_id, task_id), None)
+        if queue is None:
+            return False
+        queue.tasks = deque(task for task in queue.tasks if task.task_id != task_id)
+        if not queue.tasks:
+            self._remove(ctx, queue)
+        text = "Killed while it was queued"
+        self._reports.drop(ctx, framework_id, task_id, Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
+        return True
+
+    @timer(TIMER)
+    def on_timer(self, ctx: Context, name: str) -> None:
+        if (queue := self._named.get(name)) is not None:
+            self._drop(ctx, queue, f"it has waited for {QUEUE_TIMEOUT_US / 1e6:g} s, and {queue.running} still runs")
+
+    def drop_all(self, ctx: Context) -> None:
+        """Drop every queued task, because the agent registers again."""
+        for queue in list(self._named.values()):
+            self._drop(ctx, queue, "the agent has lost its master")
+
+    def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
+        """Discard the queues of a removed framework, which gets no updates."""
+        for queue in [one for one in self._named.values() if one.order.framework_id == framework_id]:
+            self._remove(ctx, queue)
+
+    def _drop(self, ctx: Context, queue: Queue, why: str) -> None:
+        self._remove(ctx, queue)
+        for task in queue.tasks:
+            self._report(ctx, queue.order.framework_id, task, why)
+
+    def _report(self, ctx: Context, framework_id: FrameworkId, task: Task, why: str) -> None:
+        text = f"The queued task was not started, because {why}; launch it again"
+        self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, text)
+
+    def _remove(self, ctx: Context, queue: Queue) -> None:
+        framework_id = queue.order.framework_id
+        del self._named[queue.name], self.behind[framework_id, queue.running]
+        for task in queue.tasks:
+            del self.waiting[framework_id, task.task_id]
+        ctx.cancel_timer(TIMER + queue.name)

@@ -1,0 +1,38 @@
+"""The rules of queued tasks (`Task.queued`), which run one after another on the resources of one task."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mesos_actor.protocol.messages.capabilities import QUEUES_CAPABILITY
+from mesos_actor.protocol.messages.values import AgentInfo, Task
+
+MAX_QUEUED = 31
+"""Limit on the tasks that are queued behind one task."""
+QUEUE_TIMEOUT_US = 1_000_000
+"""An agent drops a task that has been queued for this long. So a queue delays the next offer of its resources by at
+most this time, beyond the one task that then runs."""
+
+
+def max_queued(agent: AgentInfo) -> int:
+    """The value of `Offer.max_queued` for this agent."""
+    return MAX_QUEUED if QUEUES_CAPABILITY in agent.capabilities else 0
+
+
+def queue_error(task: Task, first: Task, waiting: int, agent: AgentInfo) -> str | None:
+    """Why `task` cannot be queued behind `first`, behind which `waiting` tasks are queued already; or None."""
+    if waiting >= (most := max_queued(agent)):
+        return f"Task is queued behind {waiting} others; agent {agent.hostname} takes {most} (Offer.max_queued)"
+    if task.resources != first.resources:
+        return f"A queued task needs the resources of '{first.task_id}', {first.resources}, not {task.resources}"
+    if any(one.command is None or one.group or one.mounts for one in (first, task)):
+        return "Only command tasks without a group or persistent volumes can be queued, or have a queue; unset 'queued'"
+    return None
+
+
+def whole_queues(tasks: Sequence[Task], count: int) -> int:
+    """The length of the shortest prefix of at least `count` tasks that splits no valid queue."""
+    end = count
+    while count and end < min(len(tasks), count + MAX_QUEUED) and tasks[end].queued:
+        end += 1
+    return end

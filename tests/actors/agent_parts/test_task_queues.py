@@ -1,0 +1,173 @@
+"""Queued tasks in the simulator: one after another on one task's resources, and never lost."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.actors import agent
+from mesos_actor.actors.agent_parts.task_queues import TaskQueues
+from mesos_actor.actors.master_parts.tables.entries import TaskEntry
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Command, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.validation.task_queue import MAX_QUEUED
+from mesos_actor.simulation.build import cluster
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.world import InvariantViolation
+from tests.actors.agent_api.http_scene import Owner, on_executor
+
+WHOLE = Resources.of(cpus=1, mem=64)
+SHORT = "sleep 0.01"
+
+
+class Killer(Owner):
+    def on_posted(self, value: str) -> None:
+        self.kill(value)
+
+
+def queue(*commands: str) -> list[Task]:
+    return [Task(TaskId(f"t{n}"), WHOLE, Command((one,), shell=True), queued=n > 0) for n, one in enumerate(commands)]
+
+
+def begun(tasks: list[Task], **settings: Any) -> tuple[SimCluster, Killer]:
+    """An agent with room for one task, which has just started."""
+    sim = cluster(1, resources="cpus:1;mem:64", **settings)
+    sim.faults.sometimes("launches-one-a-turn", nth=0)
+    owner = sim.spawn(Killer(tasks))
+    sim.until(lambda: bool(sim.agents[0].running() or owner.statuses))
+    return sim, owner
+
+
+def ends(sim: SimCluster, owner: Owner, after_s: float = 3) -> list[str]:
+    sim.run(after_s)
+    sim.check()
+    states = {status.task_id: status.state for status in owner.statuses}
+    return [states[task_id] for task_id in sorted(states, key=lambda name: int(name[1:]))]
+
+
+@pytest.mark.parametrize(
+    ("commands", "expected"),
+    [
+        ((SHORT, SHORT, SHORT), ["FINISHED", "FINISHED", "FINISHED"]),
+        ((SHORT, "false", SHORT), ["FINISHED", "FAILED", "DROPPED"]),
+        (("no-such-program", SHORT, SHORT), ["FAILED", "DROPPED", "DROPPED"]),
+        ((SHORT, "sleep 2", SHORT), ["FINISHED", "FINISHED", "DROPPED"]),
+        (("sleep 0.6", "sleep 0.6", SHORT), ["FINISHED", "FINISHED", "DROPPED"]),
+    ],
+)
+def test_a_queue_goes_on_while_its_tasks_finish_within_a_second(commands: tuple[str, ...], expected: list[str]) -> None:
+    sim, owner = begun(queue(*commands))
+
+    assert ends(sim, owner) == expected
+    assert not sim.in_use()
+
+
+def test_a_queue_holds_the_resources_of_one_task_and_the_running_task_shows_them() -> None:
+    sim, owner = begun(queue(SHORT, "sleep 999", SHORT))
+    sim.run(0.5)
+
+    (framework,) = sim.leader.cluster.frameworks.values()
+    assert {name: task.resources for name, task in framework.tasks.items()} == {"t1": WHOLE, "t2": Resources()}
+    assert sim.in_use() == WHOLE
+    assert ends(sim, owner) == ["FINISHED", "RUNNING", "DROPPED"]
+
+
+def test_every_task_reports_running_before_its_end_at_its_own_time() -> None:
+    sim, owner = begun(queue(*[SHORT] * 8))
+    sim.run(1)
+
+    assert [one.state for one in owner.statuses] == [TaskState.RUNNING, TaskState.FINISHED] * 8
+    times_us = [one.timestamp_us for one in owner.statuses]
+    assert min(end - start for start, end in zip(times_us[::2], times_us[1::2], strict=True)) >= 9_000
+
+
+@pytest.mark.parametrize(
+    ("victim", "expected"),
+    [
+        ("t0", ["KILLED", "DROPPED", "DROPPED"]),
+        ("t1", ["FINISHED", "KILLED", "FINISHED"]),
+        ("t2", ["FINISHED", "FINISHED", "KILLED"]),
+    ],
+)
+def test_killing_the_running_task_ends_the_queue_and_killing_a_queued_one_does_not(
+    victim: str, expected: list[str]
+) -> None:
+    sim, owner = begun(queue("sleep 0.5", SHORT, SHORT))
+    owner.post(victim)
+
+    assert ends(sim, owner) == expected
+    assert not sim.in_use()
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"resources": Resources.of(cpus=0.5, mem=64)},
+        {"kill_grace_ms": -1},
+        {"command": None, "executor": on_executor("t", "e").executor},
+    ],
+)
+def test_an_invalid_task_leaves_the_others_in_their_queue(change: dict[str, Any]) -> None:
+    first, second, third = queue(SHORT, SHORT, SHORT)
+
+    assert ends(*begun([first, replace(second, **change), third])) == ["FINISHED", "ERROR", "FINISHED"]
+
+
+def test_the_second_task_takes_the_place_of_an_invalid_first() -> None:
+    first, *others = queue(SHORT, SHORT, SHORT)
+
+    assert ends(*begun([replace(first, kill_grace_ms=-1), *others])) == ["ERROR", "FINISHED", "FINISHED"]
+
+
+def test_too_long_a_queue_and_an_older_agent_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert Counter(ends(*begun(queue(*["true"] * (MAX_QUEUED + 2))))) == {"FINISHED": MAX_QUEUED + 1, "ERROR": 1}
+    monkeypatch.setattr(agent, "AGENT_CAPABILITIES", ())
+    assert ends(*begun(queue(SHORT, SHORT))) == ["FINISHED", "ERROR"]
+
+
+def test_a_task_that_the_agent_refuses_ends_its_queue() -> None:
+    """The first task still counts towards `max_tasks`, because its end is not acknowledged yet."""
+    assert ends(*begun(queue(SHORT, SHORT, SHORT), agent={"max_tasks": 1})) == ["FINISHED", "DROPPED", "DROPPED"]
+
+
+@pytest.mark.parametrize("fault", ["agent", "master", "link"])
+@pytest.mark.parametrize("events", range(1, 40, 6))
+def test_every_task_ends_and_none_runs_twice_whenever_a_fault_strikes(fault: str, events: int) -> None:
+    sim, owner = begun(queue(*[SHORT] * 4))
+    later: list[Message | None] = []
+    sim.world.invariants.append(lambda _world, event: later.append(event.message))
+    for _ in range(events):
+        sim.world.step()
+    if fault == "link":
+        sim.world.break_links(sim.master.name, sim.agents[0].name)
+    else:
+        host = sim.agents[0] if fault == "agent" else sim.master
+        host.crash()
+        sim.run(0.1)
+        host.start()
+
+    states = ends(sim, owner, 10)
+    assert (len(states), set(states) <= TERMINAL) == (4, True)
+    assert 1 + sum(isinstance(one, LaunchContainer) for one in later) == states.count("FINISHED")
+    assert not sim.in_use()
+
+
+def test_planted_bug_a_queue_goes_on_after_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TaskQueues, "_problem", lambda *_: "")
+
+    with pytest.raises(InvariantViolation, match="queued-tasks-take-turns"):
+        ends(*begun(queue(SHORT, "false", SHORT)))
+
+
+def test_planted_bug_the_master_frees_the_resources_of_a_queue(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TaskEntry, "pass_on", lambda *_: None)
+
+    with pytest.raises(InvariantViolation, match="t1 is RUNNING and held=False"):
+        ends(*begun(queue(SHORT, "sleep 999")))

@@ -63,11 +63,12 @@ def recovers(record: type[Record]) -> Callable[[M], M]:
 def marked(kind: type) -> Iterator[tuple[str, Any]]:
     """Names and functions of a class that may have marks, inherited ones included."""
     seen = set()
-    for base in kind.__mro__:
+    for base in kind.__mro__[:-1]:  # without `object`
         for name, attribute in vars(base).items():
             if name not in seen and callable(attribute):
                 seen.add(name)
-                yield name, attribute
+                if getattr(attribute, "__dict__", None):  # marks are attributes, and most functions have none
+                    yield name, attribute
 
 
 class Composition:

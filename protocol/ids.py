@@ -95,6 +95,7 @@ def update_id(container: ContainerId, number: int) -> UpdateId:
 
 
 _MAX_ID_LENGTH = 255  # Mesos, src/common/validation.cpp: ids become file names
+_NOT_IN_ROLES = re.compile(r"[\s\x00-\x1f\x7f]").search
 _NOT_IN_IDS = re.compile(r"[\x00-\x1f\x7f/\\\ud800-\udfff]").search
 
 
@@ -144,7 +145,7 @@ def role_error(role: str) -> str | None:
             return f"Role '{role}' cannot include '{part}' as a component"
         if part.startswith("-"):
             return f"Role component '{part}' is invalid because it starts with a dash"
-        if any(c.isspace() or ord(c) < 32 or ord(c) == 127 for c in part):
+        if _NOT_IN_ROLES(part):
             return f"Role component '{part}' is invalid because it contains backspace or whitespace"
     return None
 

@@ -279,7 +279,7 @@ class Journal:
     @property
     def dirty(self) -> bool:
         """Whether something waits for `sync`."""
-        return any(run.records for run in self._runs)
+        return bool(self._runs) and any(run.records for run in self._runs)
 
     def term_at(self, index: int) -> int | None:
         """The term of the entry at `index`, which may be the base; None if the log does not have it."""

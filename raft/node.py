@@ -14,7 +14,7 @@ from typing import Any, Literal
 import msgspec
 
 from mesos_actor.protocol.errors import DiskFull, StorageError
-from mesos_actor.protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, address, local, node_of
+from mesos_actor.protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
@@ -297,8 +297,9 @@ class RegistryPort:
         if self.room.blocked_since_us:
             self._log("registry_keeps_again", after_s=(self._outlet.now_us() - self.room.blocked_since_us) // 1_000_000)
             self.room.blocked_since_us = 0
-        outbox, replica.outbox = replica.outbox, []
-        self._emit(outbox)
+        if outbox := replica.outbox:
+            replica.outbox = []
+            self._emit(outbox)
         applied = replica.apply_some(APPLIED_A_TURN)
         for index, term, result in applied:
             if index in self._pending:
@@ -338,7 +339,7 @@ class RegistryPort:
 
     def _emit(self, messages: list[tuple[str, Message]]) -> None:
         for name, message in messages:
-            self._outlet.send(address(Node(f"tcp://{name}"), self._outlet.name), self.room.stamped(message))
+            self._outlet.send(Address(f"tcp://{name}/{self._outlet.name}"), self.room.stamped(message))
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
@@ -462,7 +463,7 @@ class RegistryPort:
     def _leader(self) -> Address:
         """The leading master's mailbox; empty when none is known."""
         leader = self.replica.engine.leader
-        return address(Node(f"tcp://{leader}"), "master") if leader and leader != self.me else Address("")
+        return Address(f"tcp://{leader}/master") if leader and leader != self.me else NOBODY
 
     # -- operators ----------------------------------------------------------------------------------------------------
 

@@ -122,7 +122,7 @@ class Clocks:
         """Yield a condition for each master whose clock offset has appeared, disappeared or changed."""
         for name, progress in others.items():
             told, apart_us = self._told.get(name, 0), progress.clock.apart_us
-            seconds = round(apart_us / APART_US)
+            seconds = apart_us and round(apart_us / APART_US)
             if seconds == told or (told and seconds and abs(seconds - told) == 1):
                 continue
             self._told[name] = seconds

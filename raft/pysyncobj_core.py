@@ -17,7 +17,6 @@ import importlib.util
 import random
 import sys
 import zlib
-from functools import cache
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, Protocol
@@ -42,6 +41,7 @@ NO_OP = b"\x01"
 
 State = Literal["follower", "candidate", "leader"]
 _STATES: tuple[State, ...] = ("follower", "candidate", "leader")
+_LEADER = _STATES.index("leader")
 
 
 class Timing(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,8 +104,12 @@ _SyncObj: Any = _MODULE.SyncObj
 class _Peer(Node):  # type: ignore[misc]
     """A node with a deterministic hash, so that set order does not depend on the process's string hashing."""
 
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._hash = zlib.crc32(name.encode())
+
     def __hash__(self) -> int:
-        return zlib.crc32(self.id.encode())
+        return self._hash
 
 
 class _Votes(Transport):  # type: ignore[misc]
@@ -132,6 +136,15 @@ class _Votes(Transport):  # type: ignore[misc]
 class _Core(_SyncObj):  # type: ignore[misc]
     """SyncObj with everything but elections and the commit rule taken out."""
 
+    _SyncObj__raftState: int
+    _SyncObj__raftCurrentTerm: int
+    _SyncObj__votedForNodeId: str | None
+    _SyncObj__raftLeader: _Peer | None
+    _SyncObj__raftCommitIndex: int
+    _SyncObj__raftLastApplied: int
+    _SyncObj__raftElectionDeadline: float
+    _SyncObj__newAppendEntriesTime: float
+
     def __init__(self, me: str, others: tuple[str, ...], timing: Timing, hooks: Hooks, rng: random.Random) -> None:
         self._hooks, self._timing, self._rng = hooks, timing, rng
         config = SyncObjConf(
@@ -145,7 +158,7 @@ class _Core(_SyncObj):  # type: ignore[misc]
         peers = [_Peer(other) for other in others]
         super().__init__(_Peer(me), peers, config, nodeClass=_Peer, transport=_Votes(hooks))
         for peer in peers:
-            self.__dict__["_SyncObj__connectedNodes"].add(peer)  # sends are bounded and may be lost anyway
+            self._SyncObj__connectedNodes.add(peer)  # sends are bounded and may be lost anyway
 
     # Names as Python mangles them in SyncObj.
 
@@ -154,7 +167,7 @@ class _Core(_SyncObj):  # type: ignore[misc]
         return (timing.election_min_ms + (timing.election_max_ms - timing.election_min_ms) * self._rng.random()) / 1_000
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        self.__dict__["_SyncObj__newAppendEntriesTime"] = _CLOCK[0] + self._timing.heartbeat_ms / 1_000
+        self._SyncObj__newAppendEntriesTime = _CLOCK[0] + self._timing.heartbeat_ms / 1_000
         self._hooks.send_entries()
 
     def _SyncObj__applyLogEntries(self) -> bool:
@@ -165,12 +178,6 @@ class _Core(_SyncObj):  # type: ignore[misc]
 
     def _SyncObj__tryLogCompaction(self) -> None:
         """The owner takes snapshots."""
-
-
-@cache
-def _mangled(name: str) -> str:
-    """The name of a private attribute of SyncObj. Cached, because the few names are needed for every message."""
-    return sys.intern(f"_SyncObj__{name}")
 
 
 class Engine:
@@ -195,70 +202,61 @@ class Engine:
         self.journal = journal
         self._core = _Core(me, others, timing, hooks, rng)
         self._peers = {other: _Peer(other) for other in others}
-        self._put("raftLog", journal)
-        self._put("needLoadDumpFile", False)
-        self._put("raftCurrentTerm", max(journal.getCurrentTerm(), journal.last_term))
-        self._put(
-            "votedForNodeId", journal.getVotedForNodeId() if journal.getCurrentTerm() >= journal.last_term else None
-        )
+        self._core._SyncObj__raftLog = journal
+        self._core._SyncObj__needLoadDumpFile = False
+        self._core._SyncObj__raftCurrentTerm = max(journal.getCurrentTerm(), journal.last_term)
+        voted_for = journal.getVotedForNodeId() if journal.getCurrentTerm() >= journal.last_term else None
+        self._core._SyncObj__votedForNodeId = voted_for
         self.rebase(journal.first_index)
-
-    def _get(self, name: str) -> Any:
-        return self._core.__dict__[_mangled(name)]
-
-    def _put(self, name: str, value: Any) -> None:
-        self._core.__dict__[_mangled(name)] = value
 
     # -- status -------------------------------------------------------------------------------------------------------
 
     @property
     def state(self) -> State:
-        number: int = self._get("raftState")
-        return _STATES[number]
+        return _STATES[self._core._SyncObj__raftState]
 
     @property
     def leads(self) -> bool:
-        return self.state == "leader"
+        return self._core._SyncObj__raftState == _LEADER
 
     @property
     def term(self) -> int:
-        return int(self._get("raftCurrentTerm"))
+        return self._core._SyncObj__raftCurrentTerm
 
     @property
     def voted_for(self) -> str | None:
-        found: str | None = self._get("votedForNodeId")
-        return found
+        return self._core._SyncObj__votedForNodeId
 
     @property
     def leader(self) -> str:
         """The leader as known to this replica; empty if none."""
-        node = self._get("raftLeader")
+        node = self._core._SyncObj__raftLeader
         return "" if node is None else str(node.id)
 
     @property
     def commit_index(self) -> int:
-        return int(self._get("raftCommitIndex"))
+        return self._core._SyncObj__raftCommitIndex
 
     @property
     def applied_index(self) -> int:
-        return int(self._get("raftLastApplied"))
+        return self._core._SyncObj__raftLastApplied
 
     @applied_index.setter
     def applied_index(self, index: int) -> None:
         assert self.applied_index <= index <= self.commit_index
-        self._put("raftLastApplied", index)
+        self._core._SyncObj__raftLastApplied = index
 
     @property
     def election_deadline_s(self) -> float:
-        return float(self._get("raftElectionDeadline"))
+        return self._core._SyncObj__raftElectionDeadline
 
     @election_deadline_s.setter
     def election_deadline_s(self, at_s: float) -> None:
-        self._put("raftElectionDeadline", at_s)
+        self._core._SyncObj__raftElectionDeadline = at_s
 
     @property
     def next_heartbeat_s(self) -> float:
-        return float(self._get("newAppendEntriesTime"))
+        return self._core._SyncObj__newAppendEntriesTime
 
     # -- time ---------------------------------------------------------------------------------------------------------
 
@@ -266,12 +264,13 @@ class Engine:
         """Campaign after the election timeout, commit entries that a majority has, step down without a majority."""
         assert not self.journal.dirty, "the commit rule counts our own copy, which must be safe"
         _CLOCK[0] = now_s
-        self._core.doTick(0.0)
+        if self.leads or now_s > self.election_deadline_s:  # otherwise pysyncobj has nothing to do
+            self._core.doTick(0.0)
 
     def postpone_election(self, now_s: float) -> None:
         """Restart the random election timeout, because a leader exists or may exist."""
         _CLOCK[0] = now_s
-        self._put("raftElectionDeadline", now_s + self._core._SyncObj__generateRaftTimeout())
+        self._core._SyncObj__raftElectionDeadline = now_s + self._core._SyncObj__generateRaftTimeout()
 
     # -- terms and votes ----------------------------------------------------------------------------------------------
 
@@ -284,13 +283,13 @@ class Engine:
     def step_down(self) -> None:
         """Become a follower in the same term."""
         self._core._SyncObj__setState(0)
-        self._put("raftLeader", None)
+        self._core._SyncObj__raftLeader = None
 
     def follow(self, leader: str, now_s: float) -> None:
         """Accept `leader` as the leader of the current term."""
         self.postpone_election(now_s)
         self._core._SyncObj__setState(0)
-        self._put("raftLeader", self._peers[leader])
+        self._core._SyncObj__raftLeader = self._peers[leader]
 
     def consider(self, candidate: str, term: int, last_index: int, last_term: int, now_s: float) -> None:
         """Pass a vote request to pysyncobj. If it grants the vote, it records it and calls `give_vote`."""
@@ -314,18 +313,18 @@ class Engine:
 
     def matched(self, peer: str, index: int) -> None:
         """Record that `peer` has durably stored our log up to `index`."""
-        self._get("raftMatchIndex")[self._peers[peer]] = index
+        self._core._SyncObj__raftMatchIndex[self._peers[peer]] = index
 
     def heard_from(self, peer: str, now_s: float) -> None:
         """`peer` answered in our term: it counts towards the majority that keeps a leader in office."""
-        self._get("lastResponseTime")[self._peers[peer]] = now_s
+        self._core._SyncObj__lastResponseTime[self._peers[peer]] = now_s
 
     def commit(self, index: int) -> None:
         """The leader says that everything up to `index` is committed."""
         assert index <= self.journal.last_index
-        self._put("raftCommitIndex", max(self.commit_index, index))
+        self._core._SyncObj__raftCommitIndex = max(self.commit_index, index)
 
     def rebase(self, index: int) -> None:
         """Set the commit and applied indexes to those of a snapshot at `index`."""
-        self._put("raftCommitIndex", index)
-        self._put("raftLastApplied", index)
+        self._core._SyncObj__raftCommitIndex = index
+        self._core._SyncObj__raftLastApplied = index

@@ -152,10 +152,8 @@ class Replica:
         engine = self.engine
         if engine.leads and not engine.others:
             return math.inf
-        times = [engine.next_heartbeat_s if engine.leads else engine.election_deadline_s]
-        if self.members.waiting:
-            times.append(self._hello_at_s)
-        return min(times)
+        wake_s = engine.next_heartbeat_s if engine.leads else engine.election_deadline_s
+        return min(wake_s, self._hello_at_s) if self.members.waiting else wake_s
 
     # -- time ---------------------------------------------------------------------------------------------------------
 
@@ -316,7 +314,7 @@ class Replica:
             return
         self.ahead_us = message.ahead_us
         journal, previous, entries = self.journal, message.prev_index, message.entries
-        if any(entry.index != previous + 1 + at for at, entry in enumerate(entries)):
+        if entries and any(entry.index != previous + 1 + at for at, entry in enumerate(entries)):
             self.members.complaints.append(f"{peer} sent entries with a hole")
             return
         first, last = journal.first_index, journal.last_index

@@ -217,6 +217,8 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     def __sub__(self, other: Resources) -> Resources:
         """What is left when `other` is taken away. Raises LocalError when it is not contained."""
+        if not other.entries:
+            return self
         rest: list[Resource] = []
         remaining = iter(self.entries)
         for taken in other.entries:
@@ -313,7 +315,7 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     def roles(self) -> frozenset[str]:
         """The roles that have reservations, and `*` if anything is unreserved."""
-        return frozenset(entry.role for entry in self.entries)
+        return frozenset([entry.role for entry in self.entries])
 
     # -- divided by role
 
@@ -329,7 +331,7 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     def reserved(self, role: str | None = None) -> Resources:
         """The resources reserved for exactly `role`, or for any role if it is None."""
-        return Resources(tuple(e for e in self.entries if e.role != "*" and (role is None or e.role == role)))
+        return Resources(tuple([e for e in self.entries if e.role != "*" and (role is None or e.role == role)]))
 
     def revocable(self) -> Resources:
         """The revocable entries."""
@@ -395,7 +397,7 @@ def total(bundles: Iterable[Resources]) -> Resources:
             entries += [
                 Resource(e.name, e.scalar * count, e.ranges, e.items, e.role, e.details) for e in bundle.entries
             ]
-    return Resources(summed(entries))
+    return Resources(summed(entries) if entries else ())
 
 
 MAX_SHARED_ENTRIES = 1_024

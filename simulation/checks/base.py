@@ -62,7 +62,10 @@ class ClusterInvariant:
         raise InvariantViolation(f"{self.name}: {text}")
 
     def agent_on(self, host: str) -> SimAgent | None:
-        return next((agent for agent in self.sim.agents if agent.name == host), None)
+        for agent in self.sim.agents:
+            if agent.name == host:
+                return agent
+        return None
 
 
 class Watch:
@@ -78,7 +81,7 @@ class Watch:
         like = event.kind if event.message is None else type(event.message)
         for invariant in self._lookers.get(like, ()):
             invariant.look(event)
-        if isinstance(event.message, AcceptGang):
+        if type(event.message) is AcceptGang:
             for accept in event.message.accepts:
                 self(world, replace(event, message=accept))
 

@@ -171,8 +171,7 @@ class SilenceStarvesNobody(ClusterInvariant):
         self._without_us: dict[FrameworkId, int] = {}
 
     def look(self, event: Event) -> None:
-        master = self.sim.leading()
-        if master is None or not self.sim.is_master(event.host) or event.time_us < self._next_us:
+        if event.time_us < self._next_us or not self.sim.is_master(event.host) or not (master := self.sim.leading()):
             return
         now_us = event.time_us
         if now_us > self._next_us + STOOD_STILL_US:
@@ -212,8 +211,7 @@ class NobodyWaitsInVain(ClusterInvariant):
         self._since_us: dict[TaskKey, int] = {}
 
     def look(self, event: Event) -> None:
-        master = self.sim.leading()
-        if master is None or not self.sim.is_master(event.host) or event.time_us < self._next_us:
+        if event.time_us < self._next_us or not self.sim.is_master(event.host) or not (master := self.sim.leading()):
             return
         now_us = event.time_us
         self._next_us = now_us + LOOK_EVERY_US

@@ -27,11 +27,11 @@ class OneLeaderATerm(ClusterInvariant):
         self._leaders: dict[int, str] = {}
 
     def look(self, event: Event) -> None:
-        for master in self.sim.masters:
-            if master.name == event.host and master.up:
-                engine = master.replica.engine
-                if engine.leads and self._leaders.setdefault(engine.term, event.host) != event.host:
-                    self.fail(f"{event.host} and {self._leaders[engine.term]} both lead in term {engine.term}")
+        master = self.sim.master_on.get(event.host)
+        if master is not None and master.up:
+            engine = master.replica.engine
+            if engine.leads and self._leaders.setdefault(engine.term, event.host) != event.host:
+                self.fail(f"{event.host} and {self._leaders[engine.term]} both lead in term {engine.term}")
 
 
 class OneHistory(ClusterInvariant):
@@ -53,9 +53,9 @@ class OneHistory(ClusterInvariant):
         self._last_acknowledged: dict[int, int] = {}
 
     def look(self, event: Event) -> None:
-        for master in self.sim.masters:
-            if master.name == event.host:
-                self._compare(master)
+        master = self.sim.master_on.get(event.host)
+        if master is not None and len(master.applied) != self._seen.get(event.host):
+            self._compare(master)
         message = event.message
         if isinstance(message, Committed) and event.sender == "/registry":
             self._acknowledge(message)

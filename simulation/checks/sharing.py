@@ -168,10 +168,10 @@ class GangsAreWhole(_OffersInvariant):
         self._launched: set[TaskEntry] = set()
 
     def look(self, event: Event) -> None:
-        message, leader = event.message, self.sim.leading_host()
+        message = event.message
         if not isinstance(message, AcceptGang):
             super().look(event)
-        elif leader is not None and leader.name == event.host:
+        elif (leader := self.sim.leading_host()) is not None and leader.name == event.host:
             framework = leader.actor.cluster.frameworks.get(message.framework_id)
             asked = [task.task_id for one in message.accepts for launch in one.operations for task in launch.tasks]
             known = {framework.tasks[name] for name in asked if name in framework.tasks} if framework else set()

@@ -104,6 +104,8 @@ class SimCluster:
             )
             for number in range(masters)
         ]
+        self.master_on = {master.name: master for master in self.masters}
+        """The masters by the names of their hosts."""
         self.clients = Clients(world, self.masters)
         """The clients other than frameworks that workloads start."""
         for master in self.masters:
@@ -257,7 +259,7 @@ class SimCluster:
 
     def is_master(self, host: str) -> bool:
         """Whether `host` is a master's."""
-        return any(master.name == host for master in self.masters)
+        return host in self.master_on
 
     @property
     def leader(self) -> Master:
@@ -277,9 +279,13 @@ class SimCluster:
 
     def leading_host(self) -> SimMaster | None:
         """Like `leading`, but return the SimMaster."""
-        newest = max((master.newest_term for master in self.masters), default=0)
-        leading = (master for master in self.masters if master.leads and master.actor.term >= newest)
-        return max(leading, key=lambda master: master.actor.term, default=None)
+        found, found_term, newest_term = None, -1, 0
+        for master in self.masters:  # a plain loop: invariants ask this after most events
+            if master.newest_term > newest_term:
+                newest_term = master.newest_term
+            if (actor := master.running) is not None and actor.leading and actor.term > found_term:
+                found, found_term = master, actor.term
+        return found if found_term >= newest_term else None
 
     def live_tasks(self) -> Iterator[tuple[str, str]]:
         """Yield (observer, task) for every task that the master, an agent or a framework considers alive. Tasks on a

@@ -84,16 +84,24 @@ class SimMaster:
         return Address(f"tcp://{self.member}/master")
 
     @property
+    def running(self) -> Master | None:
+        """The master; None while it does not run."""
+        process = self.host.process
+        cell = process.cells.get("master") if process is not None else None
+        found = cell.actor if cell is not None else None
+        assert found is None or isinstance(found, Master)
+        return found
+
+    @property
     def up(self) -> bool:
         """Whether the master is running."""
-        process = self.host.process
-        return process is not None and "master" in process.cells and process.cells["master"].actor is not None
+        return self.running is not None
 
     @property
     def actor(self) -> Master:
         """The running master. Raises LookupError while its host is down."""
-        found = self.host.actor("master")
-        assert isinstance(found, Master)
+        if (found := self.running) is None:
+            raise LookupError(f"{self.name}: actor 'master' does not run")
         return found
 
     @property
@@ -105,7 +113,7 @@ class SimMaster:
 
     @property
     def leads(self) -> bool:
-        return self.up and self.actor.leading
+        return (actor := self.running) is not None and actor.leading
 
     def crash(self) -> None:
         """kill -9."""

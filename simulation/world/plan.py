@@ -274,8 +274,7 @@ class SeededPlan(Plan):
         self._sites: dict[str, bool] = {}
 
     def _fate(self, key: Key) -> Fate:
-        known = super()._fate(key)
-        if known != NORMAL:
+        if (key in self.fates or key in self.words) and (known := super()._fate(key)) != NORMAL:
             return known  # an explicit fault takes precedence
         if key[0] == DISK:
             return self._disk_fate(key)

@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from mesos_actor.protocol.errors import ConfigError, MesosActorError, StorageError
-from mesos_actor.protocol.ids import Address, Node, Principal, actor_of, node_of
+from mesos_actor.protocol.ids import Address, Node, Principal, node_of
 from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.ports import LinkListener, Port
+from mesos_actor.protocol.ports import Port
 from mesos_actor.runtime.actor_system import LOCAL, ActorSystem, Cell, Write
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.simulation.world.machine import Machine
@@ -132,19 +132,19 @@ class Process(ActorSystem):
             cell.ctx.principal = principal
             self._call(cell, cause, cell.actor.on_message, sender, message)
         elif (port := self.ports.get(name)) is not None:
-            self._happened("message", name, sender, cause, message)
-            self.guarded(name, lambda: port.on_message(sender, cause, principal, message))
+            self._kernel.trace.happened("message", self.host.name, name, sender, cause, message)
+            self.guarded(name, port.on_message, sender, cause, principal, message)
             self.guarded(name, port.on_flush)
         else:
             self._dead_letter(name, sender, cause, message)
         self._finish()
 
-    def guarded(self, name: str, call: Callable[[], object]) -> None:
+    def guarded(self, name: str, call: Callable[..., object], *args: Any) -> None:
         """Call into a port. A StorageError ends the process; any other error is a bug in the port."""
         if self.over:
             return
         try:
-            call()
+            call(*args)
         except StorageError as error:
             self.host.failure = error
             self._log("error", "process_failing", {"kind": "StorageError", "text": str(error)}, name, "")
@@ -176,8 +176,8 @@ class Process(ActorSystem):
     def _lose_links(self, node: Node) -> None:
         self._happened("link_lost", "", detail=node)
         for name, port in self.ports.items():
-            if isinstance(port, LinkListener):
-                self.guarded(name, lambda port=port: port.on_link_lost(node))  # type: ignore[misc]
+            if on_link_lost := getattr(port, "on_link_lost", None):  # `isinstance` with a Protocol is slow
+                self.guarded(name, on_link_lost, node)
                 self.guarded(name, port.on_flush)
         for cell in list(self.cells.values()):
             self._lose_link(cell, node)
@@ -198,7 +198,7 @@ class Process(ActorSystem):
 
     def send_from(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
         """Send a message from the local actor or port `name`."""
-        node = node_of(to)
+        node, _, actor = to.rpartition("/")
         for told in self._kernel.listeners.get(type(message), ()):
             told(self.host.name, message)
         if node and node != self.node:
@@ -209,7 +209,7 @@ class Process(ActorSystem):
                 self._log("error", "send_failed", fields, name, cause)
         else:
             self._in_flight += 1
-            self._after(LOCAL_HOP_US, self._arrive_locally, actor_of(to), sender, cause, encode_message(message))
+            self._after(LOCAL_HOP_US, self._arrive_locally, actor, sender, cause, encode_message(message))
 
     def _route(self, cell: Cell, cause: str, to: Address, message: Message) -> None:
         self.send_from(cell.spec.name, cell.address, cause, to, message)

@@ -115,8 +115,12 @@ class World:
         schedule.now_us, _, call, args = heappop(schedule.heap)
         try:
             call(*args)
-            if self.kernel.trace.fresh:
-                self._check()
+            trace = self.kernel.trace
+            if fresh := trace.fresh:  # invariants see events only after all their effects have been applied
+                trace.fresh = []
+                for event in fresh:
+                    for invariant in self.invariants:
+                        invariant(self, event)
         except AssertionError as error:
             self.violation = error
             raise
@@ -220,10 +224,3 @@ class World:
     def logged(self, event: str) -> list[dict[str, Any]]:
         """The log lines of this event."""
         return [line for line in self.logs if line["event"] == event]
-
-    def _check(self) -> None:
-        """Pass the new events to the invariants, after all their effects have been applied."""
-        fresh, self.kernel.trace.fresh = self.kernel.trace.fresh, []
-        for event in fresh:
-            for invariant in self.invariants:
-                invariant(self, event)

@@ -350,7 +350,7 @@ def test_r9_no_larger_command_is_taken() -> None:
 def test_r9_pysyncobj_sends_votes_only(kind: str) -> None:
     """Stock ways of sending entries are still reachable somewhere."""
     lone = Lone()
-    transport = lone.replica.engine._get("transport")
+    transport = lone.replica.engine._core._SyncObj__transport
     peer = next(iter(lone.replica.engine._peers.values()))
     with pytest.raises(AssertionError, match=kind):
         transport.send(peer, {"type": kind, "term": 1})
@@ -402,10 +402,10 @@ def test_r11_pysyncobj_opens_no_socket_and_no_file() -> None:
     """The engine's own ways to network and disk are still there."""
     lone = Lone()
     core = lone.replica.engine._core
-    assert type(lone.replica.engine._get("transport")).__name__ == "_Votes"
+    assert type(lone.replica.engine._core._SyncObj__transport).__name__ == "_Votes"
     conf = core.__dict__["_SyncObj__conf"]
     assert (conf.journalFile, conf.fullDumpFile, conf.dynamicMembershipChange) == (None, None, False)
-    assert lone.replica.engine._get("raftLog") is lone.replica.journal
+    assert lone.replica.engine._core._SyncObj__raftLog is lone.replica.journal
     assert not conf.autoTick
 
 

@@ -220,7 +220,7 @@ def test_a_commit_of_an_earlier_terms_entries_by_counting_copies(monkeypatch: py
     def tick_and_commit(self: Engine, now_s: float) -> None:
         tick(self, now_s)
         if self.leads and self.others:
-            matches = sorted((self._get("raftMatchIndex")[peer] for peer in self._peers.values()), reverse=True)
+            matches = sorted((self._core._SyncObj__raftMatchIndex[peer] for peer in self._peers.values()), reverse=True)
             reached = matches[len(matches) // 2 - 1]
             self.commit(max(self.commit_index, min(reached, self.journal.last_index)))
 

@@ -317,7 +317,7 @@ def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:
     consider = Engine.consider
 
     def consider_anew(self: Engine, *args: Any) -> None:
-        self._put("votedForNodeId", None)
+        self._core._SyncObj__votedForNodeId = None
         consider(self, *args)
 
     def set_current_term(self: Journal, term: int, voted_for: str | None) -> None:

@@ -159,7 +159,9 @@ class OfferTable:
 
     def after(self, number: int, at_most: int) -> list[Outstanding]:
         """The offers whose number is higher, oldest first."""
-        found = []
+        found: list[Outstanding] = []
+        if not self._all or int(next(reversed(self._all)).rpartition("-O")[2]) <= number:
+            return found
         for key, outstanding in self._all.items():
             if int(key.rpartition("-O")[2]) > number:
                 found.append(outstanding)

@@ -18,10 +18,11 @@ from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.conditions import Conditions
 from mesos_actor.protocol.ids import FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import RunTasks
+from mesos_actor.protocol.messages.agents import KillTask, RunTasks
 from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.ownership import EVICTORS
 from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.protocol.validation.task_queue import QUEUE_TIMEOUT_US
+from mesos_actor.protocol.validation.task_queue import DROP_REASON, QUEUE_TIMEOUT_US
 
 TIMER = "queue:"
 """Timer prefix, followed by the queue's name."""
@@ -62,7 +63,7 @@ class TaskQueues:
         if queue is None:
             run = self._live_run(framework_id, first)
             if run is None:
-                self._report(ctx, framework_id, task, NOT_STARTED)
+                self._report(ctx, framework_id, task.task_id, NOT_STARTED)
                 return
             run.has_queue = True
             queue = Queue(run.container_id, order, first)
@@ -91,7 +92,8 @@ class TaskQueues:
         self.behind[framework_id, task.task_id] = queue
         if not queue.tasks:
             self._remove(ctx, queue)
-        return replace(queue.order, tasks=(task,))
+        info = self._workload.frameworks[framework_id].info  # a later order may have changed it
+        return replace(queue.order, framework=info, tasks=(task,))
 
     def _problem(self, ended: TaskRun) -> str:
         """Why no task may follow. A kill may be a preemption or a drain, which needs the resources."""
@@ -114,14 +116,18 @@ class TaskQueues:
         else:
             run.has_queue = True
 
-    def kill(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId) -> bool:
-        """End one queued task as KILLED. Returns False if the task is not queued."""
+    def kill(self, ctx: Context, order: KillTask) -> bool:
+        """End one queued task as KILLED, or as DROPPED in a preemption or a drain. False if the task is not queued."""
+        framework_id, task_id = order.framework_id, order.task_id
         queue = self.waiting.pop((framework_id, task_id), None)
         if queue is None:
             return False
         queue.tasks = deque(task for task in queue.tasks if task.task_id != task_id)
         if not queue.tasks:
             self._remove(ctx, queue)
+        if order.killed_by in EVICTORS:
+            self._report(ctx, framework_id, task_id, "its resources are needed")
+            return True
         text = "Killed while it was queued"
         self._reports.drop(ctx, framework_id, task_id, Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
         return True
@@ -144,11 +150,11 @@ class TaskQueues:
     def _drop(self, ctx: Context, queue: Queue, why: str) -> None:
         self._remove(ctx, queue)
         for task in queue.tasks:
-            self._report(ctx, queue.order.framework_id, task, why)
+            self._report(ctx, queue.order.framework_id, task.task_id, why)
 
-    def _report(self, ctx: Context, framework_id: FrameworkId, task: Task, why: str) -> None:
+    def _report(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId, why: str) -> None:
         text = f"The queued task was not started, because {why}; launch it again"
-        self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, text)
+        self._reports.drop(ctx, framework_id, task_id, DROP_REASON, text)
 
     def _remove(self, ctx: Context, queue: Queue) -> None:
         framework_id = queue.order.framework_id

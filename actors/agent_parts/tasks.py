@@ -233,7 +233,8 @@ class Tasks:
         """Reject a master's tasks, because it is not our current master or for the reason in `text`."""
         text = text or REFUSALS[reason]
         for task in message.tasks:
-            if (message.framework_id, task.task_id) not in self._reports.streams.streams:
+            key = (message.framework_id, task.task_id)
+            if key not in self._reports.streams.streams and key not in self._queues.waiting:
                 self._reports.drop_once(ctx, sender, message.framework_id, task.task_id, reason, text)
 
     # -- running ----------------------------------------------------------------------------------------------------
@@ -298,7 +299,7 @@ class Tasks:
         """Kill a task. A repeat can only shorten the grace period, which the containerizer and executor enforce."""
         run = self._workload.run(message.framework_id, message.task_id)
         if run is None:
-            if self._queues.kill(ctx, message.framework_id, message.task_id):
+            if self._queues.kill(ctx, message):
                 return
             if (message.framework_id, message.task_id) not in self._reports.streams.streams:
                 text = "The agent does not know this task"

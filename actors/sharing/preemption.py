@@ -29,7 +29,7 @@ from mesos_actor.actors.master_parts.offers import CLAIMS_PASS_US, Offers
 from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
-from mesos_actor.actors.sharing.sites import Sites, is_ending, tasks_of
+from mesos_actor.actors.sharing.sites import Sites, has_not_ended, is_ending, tasks_of
 from mesos_actor.actors.sharing.unplaceable import unplaceable_clients
 from mesos_actor.actors.sharing.victims import Holding, Need, Planner, Site
 from mesos_actor.protocol.ids import AgentId
@@ -329,13 +329,20 @@ class Preemption:
                 self.kills.kill(ctx, task, -1)
         if isinstance(subject, ExecutorEntry):
             ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, framework_id, subject.info.executor_id))
+            return
+        # The victim may have finished already, and any task of its queue may have the resources by now.
+        for task in (one for first in (subject, *victim.sidecars) for one in first.queue if one.is_live):
+            effort.victims.append((agent_id, Holding(victim.client, task, (), ())))
+            if not is_ending(agent, task):
+                task.killed_by = PREEMPTION
+                self.kills.kill(ctx, task, -1)
 
     # -- ending
 
     def _follow_victims(self, ctx: Context, effort: _Effort) -> None:
         """Forget the victims that have ended. When the longest grace period is over, end the others at once, whatever
         delays they have asked for. A custom executor that keeps its task is killed."""
-        effort.victims = [one for one in effort.victims if not isinstance(one[1].subject, str) and one[1].subject.held]
+        effort.victims = [one for one in effort.victims if has_not_ended(one[1].subject)]
         if effort.is_forced or ctx.now_us < effort.began_us + self.settings.preemption_max_grace_ms * 1_000:
             return
         effort.is_forced = True

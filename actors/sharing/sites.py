@@ -40,6 +40,11 @@ def is_ending(agent: AgentEntry, task: TaskEntry) -> bool:
     return task.state is TaskState.KILLING or (task.framework_id, task.task_id) in agent.kills
 
 
+def has_not_ended(subject: TaskEntry | ExecutorEntry | OfferId) -> bool:
+    """Whether this is a task or an executor that holds resources, or a task that is queued for them."""
+    return subject.is_live if isinstance(subject, TaskEntry) else isinstance(subject, ExecutorEntry) and subject.held
+
+
 def _is_unique(demand: Demand) -> bool:
     return any(is_one_per_agent(parse_constraint(text)) for text in demand.constraints)
 

@@ -31,6 +31,8 @@ def group_error(
         return f"Agent {agent.hostname} is of a release without task groups; upgrade it"
     if all(task.sidecar for task in tasks):
         return "All tasks of the group have 'sidecar' set; add the task that they serve"
+    if any(task.queued for task in tasks):
+        return "The tasks of a group start together; unset 'queued'"
     seen = set()
     for task in tasks:
         if task.group != tasks[0].group:

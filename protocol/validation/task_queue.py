@@ -6,12 +6,20 @@ from collections.abc import Sequence
 
 from mesos_actor.protocol.messages.capabilities import QUEUES_CAPABILITY
 from mesos_actor.protocol.messages.values import AgentInfo, Task
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 MAX_QUEUED = 31
 """Limit on the tasks that are queued behind one task."""
 QUEUE_TIMEOUT_US = 1_000_000
 """An agent drops a task that has been queued for this long. So a queue delays the next offer of its resources by at
 most this time, beyond the one task that then runs."""
+DROP_REASON = Reason.TASK_KILLED_DURING_LAUNCH
+"""With DROPPED, it means only that a queue has ended. Older readers would refuse a new Reason."""
+
+
+def is_queue_drop(state: str, reason: str) -> bool:
+    """Whether this end of a task only says that its queue did not reach it, which is no fault."""
+    return state == TaskState.DROPPED and reason == DROP_REASON
 
 
 def max_queued(agent: AgentInfo) -> int:
@@ -25,7 +33,8 @@ def queue_error(task: Task, first: Task, waiting: int, agent: AgentInfo) -> str 
         return f"Task is queued behind {waiting} others; agent {agent.hostname} takes {most} (Offer.max_queued)"
     if task.resources != first.resources:
         return f"A queued task needs the resources of '{first.task_id}', {first.resources}, not {task.resources}"
-    if any(one.command is None or one.group or one.mounts for one in (first, task)):
+    has_volume = task.resources.has_details and task.resources.volumes()
+    if has_volume or any(one.command is None or one.group or one.mounts for one in (first, task)):
         return "Only command tasks without a group or persistent volumes can be queued, or have a queue; unset 'queued'"
     return None
 

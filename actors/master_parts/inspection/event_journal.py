@@ -14,6 +14,7 @@ from mesos_actor.actors.master_parts.timers import Timers
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Term
 from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.validation.task_queue import is_queue_drop
 
 MAX_CHARS = 300
 """Longer causes and task ids are truncated."""
@@ -105,6 +106,8 @@ class EventJournal:
     def task_ended(self, ctx: Context, agent: AgentEntry, task: TaskEntry) -> None:
         """Append the event of a task that did not finish. The cause is the last entry of the task's history."""
         _, state, reason, message = task.history[-1]
+        if is_queue_drop(state, reason):
+            return  # whole queues would displace the failures that ended them
         cause = ": ".join(filter(None, (reason, message))) or state
         if task.state is TaskState.KILLED and not task.killed_by and (task.framework_id, task.task_id) in agent.kills:
             cause = f"its framework asked for it{' during a drain' if agent.drain else ''}: {cause}"

@@ -22,6 +22,7 @@ from mesos_actor.protocol.errors import LocalError, Unavailable
 from mesos_actor.protocol.ids import FrameworkId, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.task_state import Reason, is_terminal
+from mesos_actor.protocol.validation.task_queue import is_queue_drop
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.progress import Activity, activity
 from mesos_actor.runtime.session import run
@@ -135,7 +136,7 @@ class AttendedBatch(FedBatch):
 
     def on_progress(self, status: Status) -> None:
         super().on_progress(status)
-        if is_lost(status) and not self.state.outcome:
+        if is_lost(status) and not self.state.outcome and not is_queue_drop(status.state, status.reason):
             note(f"mesos-actor: {status.task_id} is lost, {status.state}; it is run again elsewhere")
             self.set_timer(NOTHING_FITS, NOTHING_FITS_S)
         if self.follow or not is_terminal(status.state) or self.now_s - self.told_s < PROGRESS_S:

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors import agent
+from mesos_actor.actors.agent_parts import status_updates
 from mesos_actor.actors.agent_parts.task_queues import TaskQueues
 from mesos_actor.actors.master_parts.tables.entries import TaskEntry
 from mesos_actor.protocol.ids import TaskId
@@ -16,12 +17,17 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, Task
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.details import Details, PersistentVolume
+from mesos_actor.protocol.resources.entry import Resource
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.protocol.validation.task_queue import MAX_QUEUED
+from mesos_actor.protocol.validation.task_queue import MAX_QUEUED, queue_error
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
+from mesos_actor.testing import Run
 from tests.actors.agent_api.http_scene import Owner, on_executor
+from tests.actors.allocator.test_quota_book import quota
+from tests.simulation.checks.test_sharing import outcome, set_quotas, submit
 
 WHOLE = Resources.of(cpus=1, mem=64)
 SHORT = "sleep 0.01"
@@ -171,3 +177,49 @@ def test_planted_bug_the_master_frees_the_resources_of_a_queue(monkeypatch: pyte
 
     with pytest.raises(InvariantViolation, match="t1 is RUNNING and held=False"):
         ends(*begun(queue(SHORT, "sleep 999")))
+
+
+def test_a_group_with_a_queued_task_is_refused_whole() -> None:
+    half = Resources.of(cpus=0.5, mem=32)
+    group = [replace(task, group="g", resources=half) for task in queue(SHORT, SHORT)]
+
+    assert ends(*begun(group)) == ["ERROR", "ERROR"]
+
+
+def test_a_persistent_volume_among_the_resources_is_refused_like_a_mount() -> None:
+    disk = Resources((Resource("disk", 1_000, role="db", details=Details(PersistentVolume("data"), size_milli=1_000)),))
+    first, second = (replace(task, resources=WHOLE + disk) for task in queue(SHORT, SHORT))
+    (host,) = begun(queue(SHORT))[0].leader.cluster.agents.values()
+
+    assert "persistent volumes" in str(queue_error(second, first, 0, host.info))
+
+
+def test_a_dropped_queue_adds_no_events_beside_the_failure_that_caused_it() -> None:
+    sim, owner = begun(queue("false", SHORT, SHORT))
+
+    assert ends(sim, owner) == ["FAILED", "DROPPED", "DROPPED"]
+    assert [event.kind for event in sim.leader.led.tables.journal.find({}) if event.task_id] == ["task-failed"]
+
+
+@pytest.mark.parametrize("is_stubborn", [False, True])
+@pytest.mark.parametrize("short", [1, 8])
+def test_a_preemption_ends_the_task_that_runs_by_now_and_not_only_the_one_that_the_master_knew(
+    short: int, is_stubborn: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The master's view of a queue is some tasks old; here as old as behind a slow link."""
+    monkeypatch.setattr(status_updates, "BATCH_US", 900_000)
+
+    def runs(launch: LaunchContainer) -> Run:
+        is_last = launch.command.argv == ("long",)
+        return Run(duration_us=None if is_last else 30_000, ignores_term=is_last and is_stubborn)
+
+    tasks = queue(*["short"] * short, "long", "short")
+    sim = cluster(1, resources="cpus:1;mem:64", runs=runs, master={"preemption_max_grace_ms": 4_000})
+    owner = sim.spawn(Owner([replace(task, kill_grace_ms=3_600_000) for task in tasks]))
+    sim.until(lambda: bool(sim.agents[0].running()))
+    set_quotas(sim, quota("web", "cpus:1;mem:32"))
+    urgent = submit(sim, 1, 0.1, "web")
+
+    assert outcome(sim, urgent, 5 if is_stubborn else 1.5) == "finished"
+    assert set(ends(sim, owner)) <= {"FINISHED", "KILLED", "DROPPED"}
+    assert all(one.is_preempted for one in owner.statuses if one.state is TaskState.KILLED)

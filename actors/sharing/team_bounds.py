@@ -60,6 +60,8 @@ def ports_error(
 ) -> str | None:
     """Why the team may not take the ports of `tasks`, which are one task or one group, or None. Among several teams,
     each gets the default limit's share of the agent's unreserved ports, rounded up."""
+    if tasks[0].queued:
+        return None  # it takes over ports that are counted
     access, running = cluster.access, agent.executors.get(framework.framework_id, {})
     new = {task.executor.executor_id: task.executor.resources for task in tasks if task.executor is not None}
     wanted = _ports((*(task.resources for task in tasks), *(one for name, one in new.items() if name not in running)))

@@ -201,7 +201,8 @@ class NoStepBack(ClusterInvariant):
     def _judge(self, framework: SimFramework) -> None:
         statuses = framework.statuses
         for status in statuses[self._judged.get(framework.name, 0) :]:
-            key = (framework.name, framework.host.incarnation, status.container_id, status.task_id)
+            launch = status.container_id or status.update_id.rpartition(":")[0]  # a dropped task has no container
+            key = (framework.name, framework.host.incarnation, launch, status.task_id)
             ended = self._over.get(key)
             if ended is not None and status.container_id and status.state not in TERMINAL:
                 self.fail(f"{framework.name} was told that {status.task_id} is {status.state} after it was {ended}")

@@ -33,10 +33,14 @@ class QueuedTasksTakeTurns(ClusterInvariant):
             self._judge(event.host, message)
 
     def _note_queues(self, host: str, order: RunTasks) -> None:
+        """A task id can be used again, so the newest order that names it decides its queue."""
+        if self._started:
+            for task in order.tasks:
+                self._started.pop((host, (order.framework_id, task.task_id)), None)
         for before, task in zip(order.tasks, order.tasks[1:], strict=False):
             if task.queued:
                 started = self._started.setdefault((host, (order.framework_id, before.task_id)), [])
-                self._started.setdefault((host, (order.framework_id, task.task_id)), started)
+                self._started[host, (order.framework_id, task.task_id)] = started
 
     def _judge(self, host: str, launch: LaunchContainer) -> None:
         agent = self.agent_on(host)

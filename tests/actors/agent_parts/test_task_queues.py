@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
@@ -15,7 +16,7 @@ from mesos_actor.actors.master_parts.tables.entries import TaskEntry
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Command, Task
+from mesos_actor.protocol.messages.values import Command, Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.details import Details, PersistentVolume
 from mesos_actor.protocol.resources.entry import Resource
@@ -28,6 +29,7 @@ from mesos_actor.testing import Run
 from tests.actors.agent_api.http_scene import Owner, on_executor
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import outcome, set_quotas, submit
+from tests.simulation.checks.test_starvation import among_teams
 
 WHOLE = Resources.of(cpus=1, mem=64)
 SHORT = "sleep 0.01"
@@ -223,3 +225,28 @@ def test_a_preemption_ends_the_task_that_runs_by_now_and_not_only_the_one_that_t
     assert outcome(sim, urgent, 5 if is_stubborn else 1.5) == "finished"
     assert set(ends(sim, owner)) <= {"FINISHED", "KILLED", "DROPPED"}
     assert all(one.is_preempted for one in owner.statuses if one.state is TaskState.KILLED)
+
+
+def test_a_dropped_task_can_be_launched_again_under_its_id() -> None:
+    class Repeater(Owner):
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            self.accept(offers[0], rounds.pop(0) if rounds else [], refuse_s=0.5)
+
+    rounds = [queue("false", SHORT), queue("false", SHORT), queue(SHORT, SHORT)]
+    sim = cluster(1, resources="cpus:1;mem:64")
+
+    assert ends(sim, sim.spawn(Repeater([]))) == ["FINISHED", "FINISHED"]
+
+
+def test_the_ports_of_a_queue_count_once_towards_its_teams_share() -> None:
+    class OfLab(Owner):
+        roles = ("lab",)
+
+    sim = among_teams(0)
+    sim.add_agent("cpus:4;mem:1024;ports:[31000-31007]")
+    size = WHOLE + Resources.of(ports="[31000-31003]")
+    tasks = [replace(task, resources=size) for task in queue(SHORT, SHORT)]
+    mine = sim.spawn(OfLab(tasks), principal="eve")
+    sim.run(2)
+
+    assert [one.state for one in mine.statuses if one.state in TERMINAL] == ["FINISHED", "FINISHED"]

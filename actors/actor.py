@@ -139,7 +139,7 @@ class Context:
         self.effects.append(Send(to, message))
 
     def send_at_once(self, to: Address, message: Message) -> None:
-        """Like `send`, but works even while the disk is full. For messages that depend on no persisted state, such as
+        """Like `send`, but works even while the disk is full. For messages that depend on no unsynced record, such as
         orders to ports to free disk space."""
         self.effects.append(SendAtOnce(to, message))
 

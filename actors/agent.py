@@ -18,9 +18,9 @@ from mesos_actor.actors.agent_parts.client_requests import SANDBOX, ClientReques
 from mesos_actor.actors.agent_parts.disk_pressure import DiskPressure
 from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
 from mesos_actor.actors.agent_parts.executors import (
-    CONTAINERIZER,
     Executors,
 )
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.recovery import RECOVER_TIMER, Recovery
 from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
 from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
@@ -204,7 +204,10 @@ class Agent(Actor):
     @handles(ContainersRecovered, sender=Sender.PORT)
     def on_containers_recovered(self, ctx: Context, _sender: Address, message: ContainersRecovered) -> None:
         """All task states are recovered: register, without waiting for executors."""
+        has_left_out = self.recovery.is_late and any(map(self.recovery.may_be_queued, self.workload.runs()))
         if self.recovery.on_recovered(ctx, message):
+            if has_left_out:  # first, so that the leader offers nothing before it has the whole report
+                self.registration.seek(ctx, at_once=False)
             self.conditions.clear(ctx, RECOVERY)
             if not self.registration.connected:
                 self.registration.seek(ctx, at_once=True)
@@ -243,7 +246,7 @@ class Agent(Actor):
             identity.registration,
             identity.agent_id,
             identity.cluster_id,
-            tuple(run.report() for framework in frameworks for run in framework.runs.values()),
+            tuple(run.report() for run in self.workload.runs() if not self.recovery.may_be_queued(run)),
             tuple(e.report() for framework in frameworks for e in framework.executors.values()),
             tuple((framework.framework_id, framework.info) for framework in frameworks),
             conditions=self.conditions.all,

@@ -91,14 +91,14 @@ def ours(calls: int, commands: int, lane: bool = True) -> Figures:
 
     from mesos_actor import ClusterExecutor
 
-    figures = {}
+    with local_cluster() as cluster:  # before the tasks, whose files the host is still writing afterwards
+        cluster.add_agent("agent", f"cpus:{WORKERS};mem:4096;disk:10000")
+        executor = ClusterExecutor(cluster.masters, key_dir=cluster.key_dir, lane=lane)
+        figures = executor_figures(executor, calls, commands)
     for slots in (WORKERS, MANY_SLOTS):
         with local_cluster() as cluster:
             cluster.add_agent("agent", f"cpus:{slots};mem:4096;disk:10000")
             figures[f"tasks-{slots}"] = 1 / asyncio.run(throughput(cluster, commands, queues=lane))[0]
-            if slots == WORKERS:
-                executor = ClusterExecutor(cluster.masters, key_dir=cluster.key_dir, lane=lane)
-                figures |= executor_figures(executor, calls, commands)
     return figures
 
 

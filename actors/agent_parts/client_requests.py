@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.agent_parts.executors import CONTAINERIZER
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX
-from mesos_actor.actors.agent_parts.executors import CONTAINERIZER
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import Executor, Workload
 from mesos_actor.actors.conditions import Conditions
 from mesos_actor.protocol.ids import Address, ContainerId, local

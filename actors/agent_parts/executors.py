@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.launches import (
+    CONTAINERIZER,
     TaskOutcome,
     as_user,
     batches,
@@ -39,7 +40,6 @@ from mesos_actor.protocol.ids import (
     Role,
     TaskId,
     address,
-    local,
     node_of,
 )
 from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
@@ -64,7 +64,6 @@ from mesos_actor.protocol.resources.ranges import canonical
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
-CONTAINERIZER = local("containerizer")
 REGISTRATION_TIMER = "executor:"
 """Timer prefix, followed by the container id: the executor's registration deadline."""
 SHUTDOWN_TIMER = "shutdown:"

@@ -12,12 +12,14 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.protocol import environment
-from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, plain_name
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Statistics, Task
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.task_state import Reason, TaskState
+
+CONTAINERIZER = local("containerizer")
 
 CONTAINER_NAME_BYTES = 64
 """Limit on the task or executor name within a container id, which is used as a directory name."""

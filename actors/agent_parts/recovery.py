@@ -12,8 +12,8 @@ from collections.abc import Mapping
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
-from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
-from mesos_actor.actors.agent_parts.launches import TaskOutcome, absent_outcome
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome, absent_outcome
 from mesos_actor.actors.agent_parts.sandbox_owners import OWNER_PREFIX
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.tasks import Tasks
@@ -71,6 +71,11 @@ class Recovery:
     def is_late(self) -> bool:
         """Whether recovery has taken so long that the agent registers without waiting for it."""
         return self.running and self._asked > MAX_WAITED
+
+    def may_be_queued(self, run: TaskRun) -> bool:
+        """Whether only the containerizer can tell if this task has left its queue. A registration omits such tasks,
+        because a new leader would count the resources of each."""
+        return self.running and run.task.queued and not _was_seen(run.stream)
 
     def load(self, ctx: Context, records: Mapping[str, Record]) -> None:
         """Rebuild frameworks, executors, tasks and streams from their records, then ask for their containers."""

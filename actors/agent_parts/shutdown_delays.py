@@ -7,7 +7,7 @@ is not persisted: a restarted agent finds the task KILLING and waits again, beca
 from __future__ import annotations
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.executors import CONTAINERIZER
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.protocol.ids import ContainerId

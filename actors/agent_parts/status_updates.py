@@ -1,7 +1,7 @@
 """Status updates on an agent: persists and sends them, and removes tasks whose end is acknowledged.
 
 Every update is persisted and then sent: the runtime holds the message until the record is on disk. The updates of a
-task queue are sent in batches, so that a short task costs one sync, and wakes neither the master nor its framework.
+task queue are sent in batches, so that its tasks share their syncs and the wakes of the master and their framework.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.accounting.accountant import Accountant
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.check_results import is_healthy, with_checks
-from mesos_actor.actors.agent_parts.launches import TaskOutcome, run_id
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome, run_id
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.retained_data import RetainedData
 from mesos_actor.actors.agent_parts.update_streams import Stream, UpdateStreams
@@ -21,10 +21,11 @@ from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun, Wo
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.actors.task_history import with_killer
-from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, TaskId, local
+from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, local
 from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
 from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.checks import StopChecks
+from mesos_actor.protocol.messages.containers import ForgetContainer
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, Update
 from mesos_actor.protocol.messages.values import Status, TaskReport
 from mesos_actor.protocol.ownership import EVICTORS
@@ -72,6 +73,7 @@ class StatusUpdates:
         self._saving = False
         #: updates that wait for the batch timer; any other update is sent after them
         self._batch: list[tuple[Stream, Update]] = []
+        self._to_forget: list[ContainerId] = []
         #: ended tasks of removed frameworks, not yet reported to any master
         self._unheard: deque[TaskReport] = deque(maxlen=MAX_UNHEARD)
         #: reports of such tasks since the agent last registered
@@ -157,7 +159,7 @@ class StatusUpdates:
             self._arm(ctx)
 
     def _add_to_batch(self, ctx: Context, stream: Stream, update: Update) -> None:
-        """An end is persisted now, because the launcher is about to forget it. Recovery would find a start again."""
+        """An end is persisted now, together with its usage. RUNNING is persisted only with the end or the batch."""
         if stream.terminal:
             ctx.persist(stream.record_key, self.streams.save(stream))
         else:
@@ -165,6 +167,13 @@ class StatusUpdates:
         if not self._batch:
             ctx.set_timer(BATCH_TIMER, BATCH_US)
         self._batch.append((stream, update))
+
+    def forget_container(self, ctx: Context, run: TaskRun) -> None:
+        """Let the containerizer delete its record of an end. This needs a sync, so it waits for the batch, if any."""
+        if self._batch:
+            self._to_forget.append(run.container_id)
+        else:
+            ctx.send(CONTAINERIZER, ForgetContainer(run.container_id))
 
     @timer(BATCH_TIMER)
     def on_batch_timer(self, ctx: Context, _rest: str = "") -> None:
@@ -175,6 +184,9 @@ class StatusUpdates:
                 ctx.persist(stream.record_key, self.streams.save(stream))
             if self.streams.connected and stream.pending:
                 ctx.send(self._registration.master, update)
+        for container_id in self._to_forget:
+            ctx.send(CONTAINERIZER, ForgetContainer(container_id))
+        self._to_forget.clear()
         self._arm(ctx)
 
     def end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:

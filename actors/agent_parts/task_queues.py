@@ -1,8 +1,8 @@
 """Queued tasks on an agent: each starts when the task before it has finished, without a round trip to its framework.
 
-A queue is only in memory, like an order that is still on its way: a task is checked and persisted when it starts. After
-a restart, the master finds the rest missing. Queues are dropped before each registration, so every task that starts
-later is known to the leader.
+A task's record is persisted when it is queued, so its start waits for no sync. After a restart, recovery drops the
+tasks without a container. A task is checked when it starts. Queues are dropped before each registration, so every task
+that starts later is known to the leader.
 """
 
 from __future__ import annotations
@@ -12,13 +12,15 @@ from collections import deque
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
+from mesos_actor.actors.agent_parts.launches import run_id
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
-from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload, task_key
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.conditions import Conditions
-from mesos_actor.protocol.ids import FrameworkId, TaskId
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
 from mesos_actor.protocol.messages.agents import KillTask, RunTasks
+from mesos_actor.protocol.messages.records import TaskRecord
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.ownership import EVICTORS
 from mesos_actor.protocol.task_state import Reason, TaskState
@@ -38,7 +40,8 @@ class Queue:
         self.name = name
         self.order = order
         self.running = running
-        self.tasks: deque[Task] = deque()
+        #: Their records, which name their containers.
+        self.tasks: deque[TaskRecord] = deque()
 
 
 class TaskQueues:
@@ -69,16 +72,19 @@ class TaskQueues:
             queue = Queue(run.container_id, order, first)
             self.behind[framework_id, first] = self._named[queue.name] = queue
             ctx.set_timer(TIMER + queue.name, QUEUE_TIMEOUT_US)
-        queue.tasks.append(task)
+        name = run_id(task.task_id, ctx.rng.getrandbits(48))
+        record = TaskRecord(framework_id, order.role, task, name, name, origin=order.origin)
+        ctx.persist(task_key(framework_id, task.task_id), record)
+        queue.tasks.append(record)
         self.waiting[framework_id, task.task_id] = queue
 
     def _live_run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
         run = self._workload.run(framework_id, task_id)
         return None if run is None or run.stream.terminal or run.executor is not None else run
 
-    def next_order(self, ctx: Context, ended: TaskRun) -> RunTasks | None:
-        """Return the order for the task that follows `ended`; call `check_started` after it. Returns None if no task
-        waits, or if the queue cannot go on and is dropped."""
+    def next_order(self, ctx: Context, ended: TaskRun) -> tuple[RunTasks, ContainerId] | None:
+        """Return the order for the task that follows `ended`, and its container; call `check_started` after it. Returns
+        None if no task waits, or if the queue cannot go on and is dropped."""
         framework_id = ended.framework_id
         queue = self.behind.get((framework_id, ended.task.task_id))
         if queue is None:
@@ -86,14 +92,15 @@ class TaskQueues:
         if problem := self._problem(ended):
             self._drop(ctx, queue, problem)
             return None
-        task = queue.tasks.popleft()
+        record = queue.tasks.popleft()
+        task = record.task
         del self.behind[framework_id, queue.running], self.waiting[framework_id, task.task_id]
         queue.running = task.task_id
         self.behind[framework_id, task.task_id] = queue
         if not queue.tasks:
             self._remove(ctx, queue)
         info = self._workload.frameworks[framework_id].info  # a later order may have changed it
-        return replace(queue.order, framework=info, tasks=(task,))
+        return replace(queue.order, framework=info, tasks=(task,)), record.container_id
 
     def _problem(self, ended: TaskRun) -> str:
         """Why no task may follow. A kill may be a preemption or a drain, which needs the resources."""
@@ -107,14 +114,14 @@ class TaskQueues:
         return "" if condition is None else f"the agent launches nothing now: {condition.text}"
 
     def check_started(self, ctx: Context, order: RunTasks) -> None:
-        """Drop the rest of a queue if the agent has refused the result of `next_order`."""
+        """If the agent has refused the result of `next_order`, delete its record and drop the rest of its queue."""
         key = (order.framework_id, order.tasks[0].task_id)
-        if key not in self.behind:
+        if (run := self._live_run(*key)) is not None:
+            run.has_queue = key in self.behind
             return
-        if (run := self._live_run(*key)) is None:
+        ctx.persist(task_key(*key), None)
+        if key in self.behind:
             self._drop(ctx, self.behind[key], NOT_STARTED)
-        else:
-            run.has_queue = True
 
     def kill(self, ctx: Context, order: KillTask) -> bool:
         """End one queued task as KILLED, or as DROPPED in a preemption or a drain. False if the task is not queued."""
@@ -122,7 +129,8 @@ class TaskQueues:
         queue = self.waiting.pop((framework_id, task_id), None)
         if queue is None:
             return False
-        queue.tasks = deque(task for task in queue.tasks if task.task_id != task_id)
+        queue.tasks = deque(one for one in queue.tasks if one.task.task_id != task_id)
+        ctx.persist(task_key(framework_id, task_id), None)
         if not queue.tasks:
             self._remove(ctx, queue)
         if order.killed_by in EVICTORS:
@@ -149,8 +157,8 @@ class TaskQueues:
 
     def _drop(self, ctx: Context, queue: Queue, why: str) -> None:
         self._remove(ctx, queue)
-        for task in queue.tasks:
-            self._report(ctx, queue.order.framework_id, task.task_id, why)
+        for one in queue.tasks:
+            self._report(ctx, one.framework_id, one.task.task_id, why)
 
     def _report(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId, why: str) -> None:
         text = f"The queued task was not started, because {why}; launch it again"
@@ -159,6 +167,7 @@ class TaskQueues:
     def _remove(self, ctx: Context, queue: Queue) -> None:
         framework_id = queue.order.framework_id
         del self._named[queue.name], self.behind[framework_id, queue.running]
-        for task in queue.tasks:
-            del self.waiting[framework_id, task.task_id]
+        for one in queue.tasks:
+            del self.waiting[framework_id, one.task.task_id]
+            ctx.persist(task_key(framework_id, one.task.task_id), None)
         ctx.cancel_timer(TIMER + queue.name)

@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
-from mesos_actor.actors.agent_parts.executors import CONTAINERIZER, Executors
+from mesos_actor.actors.agent_parts.executors import Executors
 from mesos_actor.actors.agent_parts.group_fate import members_to_kill, sidecar_failure
 from mesos_actor.actors.agent_parts.launches import (
+    CONTAINERIZER,
     TaskOutcome,
     as_user,
     command_container,
@@ -97,8 +98,9 @@ class Tasks:
 
     # -- accept -----------------------------------------------------------------------------------------------------
 
-    def run(self, ctx: Context, message: RunTasks) -> None:
-        """Persist each task, then launch it. Tasks that are already known are skipped, and queued ones wait."""
+    def run(self, ctx: Context, message: RunTasks, recorded: ContainerId | None = None) -> None:
+        """Persist each task, then launch it. Tasks that are already known are skipped, and queued ones wait. `recorded`
+        is the container of a single task whose turn has come, and whose record is on disk already."""
         framework_id = message.framework_id
         if id_error(framework_id) is not None:
             ctx.warn("bad_framework_id", framework=framework_id)
@@ -142,7 +144,7 @@ class Tasks:
             elif has_operations and (why := self._resources.refusal(task, version, framework)):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.CONTAINER_LAUNCH_FAILED, why)
             elif task.command is not None:
-                self._launch(ctx, framework, message, task)
+                self._launch(ctx, framework, message, task, recorded)
             else:
                 self._assign(ctx, framework, message, task, for_executors)
         if framework.groups:
@@ -169,10 +171,12 @@ class Tasks:
         ctx.persist(framework.record_key, framework.record())
         return framework
 
-    def _launch(self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task) -> None:
+    def _launch(
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task, recorded: ContainerId | None
+    ) -> None:
         """Launch one command task of `order` in its own container."""
         assert task.command is not None
-        name = run_id(task.task_id, ctx.rng.getrandbits(48))
+        name = recorded or run_id(task.task_id, ctx.rng.getrandbits(48))
         framework_id, role = framework.framework_id, order.role
         run = TaskRun(
             framework_id, role, task, name, self._reports.streams.open(framework_id, task.task_id, name, ctx.now_us)
@@ -199,7 +203,7 @@ class Tasks:
             team = access.team_of(owner, role)
             launch = replace(launch, resources=size, principal=owner, closed_ports=closed, team_name=team)
             launch = with_access(launch, access.enforced, owner, order.secrets)
-        ctx.send(CONTAINERIZER, launch)
+        (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
 
     def _assign(
         self,
@@ -433,12 +437,13 @@ class Tasks:
             text = run.stream.sidecar_failure
             outcome = TaskOutcome(TaskState.FAILED, Reason.COMMAND_FAILED, text, statistics=outcome.statistics)
         self._reports.end(ctx, run, outcome)
-        ctx.send(CONTAINERIZER, ForgetContainer(run.container_id))
+        self._reports.forget_container(ctx, run)
         if run.task.group:
             has_failed = outcome.state is not TaskState.FINISHED
             self.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))
-        elif self._queues.behind and (order := self._queues.next_order(ctx, run)):
-            self.run(ctx, order)
+        elif self._queues.behind and (following := self._queues.next_order(ctx, run)):
+            order, container_id = following
+            self.run(ctx, order, container_id)
             self._queues.check_started(ctx, order)
 
     def on_missing(self, ctx: Context, missing: tuple[tuple[FrameworkId, TaskId], ...]) -> None:

@@ -45,6 +45,11 @@ MAX_NAMED = 10
 """Limit on containers listed in the agent's exit message."""
 
 
+def task_key(framework_id: FrameworkId, task_id: TaskId) -> str:
+    """The key of a task's record."""
+    return f"task/{framework_id}/{task_id}"
+
+
 class TaskRun:
     """One launch of one task, from RunTasks to the acknowledgement of its end. Its stream holds its state."""
 
@@ -95,7 +100,7 @@ class TaskRun:
 
     @property
     def record_key(self) -> str:
-        return f"task/{self.framework_id}/{self.task.task_id}"
+        return task_key(self.framework_id, self.task.task_id)
 
     def record(self) -> TaskRecord:
         history = self.stream.history

@@ -24,6 +24,7 @@ from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.protocol.validation.task_queue import MAX_QUEUED, queue_error
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.kernel import WorldSettings
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Run
 from tests.actors.agent_api.http_scene import Owner, on_executor
@@ -165,6 +166,37 @@ def test_every_task_ends_and_none_runs_twice_whenever_a_fault_strikes(fault: str
     assert (len(states), set(states) <= TERMINAL) == (4, True)
     assert 1 + sum(isinstance(one, LaunchContainer) for one in later) == states.count("FINISHED")
     assert not sim.in_use()
+
+
+def test_a_new_leader_counts_one_task_of_a_queue_whose_agent_recovers_late() -> None:
+    sim, owner = begun(queue(SHORT, "sleep 999", SHORT, SHORT))
+    machine = sim.agents[0]
+    sim.until(lambda: any(name.startswith("t1.") for name in machine.running()))
+    machine.crash()
+    sim.master.crash()
+    sim.master.start()
+    machine.start()
+    machine._stuck(True)
+    sim.run(15)
+    assert machine.actor.recovery.is_late and machine.actor.registration.connected
+    sim.check()
+
+    machine._stuck(False)
+    sim.run(10)
+    sim.check()
+    assert [task_id for one in sim.leader.cluster.frameworks.values() for task_id in one.tasks] == ["t1"]
+    assert sim.in_use() == WHOLE
+    assert {one.task_id for one in owner.statuses if one.state is TaskState.DROPPED} == {"t2", "t3"}
+
+
+def test_a_queue_waits_for_no_sync_and_leaves_no_record() -> None:
+    sim, owner = begun(queue(*["true"] * 8, "false", SHORT), settings=WorldSettings(sync_us=200_000))
+
+    assert ends(sim, owner, 5) == ["FINISHED"] * 8 + ["FAILED", "DROPPED"]
+    sim.agents[0].crash()
+    sim.agents[0].start()
+    sim.run(0.001)
+    assert not sim.agents[0].actor.workload.run_count
 
 
 def test_planted_bug_a_queue_goes_on_after_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,7 +58,7 @@ class MasterGateway(Actor):
         self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
         self.streams = EventStreams(self.feed.mirror)
         self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
-        self.admission = Admission(lambda: self.feed.leader)
+        self.admission = Admission(lambda: self.feed.leader, lambda name: self.feed.mirror.access.teammates(name))
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
         operator_api = OperatorApi(self.facts, self.orders, self.streams)

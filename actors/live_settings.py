@@ -28,6 +28,7 @@ LIVE = {
         "max_frameworks",
         "max_frameworks_per_principal",
         "max_missed_pings",
+        "max_memory_bytes_per_team",
         "max_offers_per_principal",
         "max_pending_operations",
         "max_registry_bytes_per_principal",

@@ -22,6 +22,7 @@ from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
 from mesos_actor.actors.master_parts.tables.term_facts import TermFacts
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.access import NOTHING
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import Address, MasterId, Node, Term, address
 from mesos_actor.protocol.messages.access import OrderServed
@@ -93,6 +94,13 @@ class Master(Actor):
     @property
     def allocator(self) -> Allocator:
         return self._make_allocator() if self.leadership is None else self.leadership.tables.allocator
+
+    def team_of(self, principal: str) -> str:
+        """The team whose share of the leader's time the principal uses (transport/stalls.py). Empty unless this master
+        leads several teams, and for a principal without a rule or with the right `all`."""
+        if self.leadership is None or (access := self.leadership.cluster.access).team_count < 2:
+            return ""
+        return "" if access.has(principal, "all") or access.grant(principal) is NOTHING else access.home_of(principal)
 
     # -- who leads
 

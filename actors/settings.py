@@ -69,6 +69,9 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_offers_per_principal: int = 0
     """Limit on the unanswered offers of one client key's frameworks; the offers for a gang may exceed it. 0: no
     limit."""
+    max_memory_bytes_per_team: int = 256 << 20
+    """With an access table: limit on the leader's memory for one team's tasks, executors and unacknowledged updates.
+    Launches beyond it are DROPPED. A plain task counts about 1.5 KB. 0: no limit."""
     max_tasks_per_framework: int = 1_000_000
     max_completed_frameworks: int = 50
     """Limit on remembered frameworks that have ended (Mesos: --max_completed_frameworks)."""
@@ -91,7 +94,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     history_max_age_ms: int = 400 * 24 * 3600 * 1000
     """How long `mesos-actor history` keeps ended tasks, frameworks and daily usage. 0: no history is recorded."""
     history_max_bytes: int = 1 << 30
-    """Limit on a master's history file. Above it, the oldest tasks are deleted; their usage stays."""
+    """Limit on a master's history file. Above it, the largest team's oldest tasks are deleted; their usage stays."""
     event_write_delay_ms: int = 1_000
     """How long events of frameworks, and floods of other events, are collected for one registry write.
     0: events and audit lines are not written, and are lost with the leader."""

@@ -178,14 +178,14 @@ def attacked(cluster: LocalCluster, name: str, scene: Scene, alice: str, seconds
     living = {one: pid for one, pid in masters_of(cluster).items() if _is_alive(pid)}
     ended = sorted(set(masters_of(cluster)) - set(living))
     led_by_now = scene.leader
-    _tell(name, waits, alone)
+    tell(name, waits, alone)
     memory = max((memory_mib(pid, "Rss") for pid in living.values()), default=0.0)
     print(f"    memory of a master {memory:.0f} MiB; ended: {' '.join(ended) or 'none'}; ", end="")
     print("the same leader" if led_by == led_by_now else f"ANOTHER LEADER: {led_by} -> {led_by_now}", flush=True)
     return not ended and led_by == led_by_now
 
 
-def _tell(name: str, waits: Waits, alone: Waits | None = None) -> None:
+def tell(name: str, waits: Waits, alone: Waits | None = None) -> None:
     parts = []
     for what in ("status", "run", "query"):
         mine = getattr(waits, what)
@@ -215,10 +215,10 @@ def main() -> int:
         cluster.add_agent("agent", AGENT)
         alice, scene = client_key(cluster, "alice"), Scene(cluster.masters, client_key(cluster, "bob"))
         alone = asyncio.run(measure(cluster, alice, options.seconds))
-        _tell("alone", alone)
+        tell("alone", alone)
         names = options.attacks or list(ATTACKS)
         calm = [attacked(cluster, name, scene, alice, options.seconds, alone) for name in names]
-        _tell("alone again", asyncio.run(measure(cluster, alice, options.seconds)), alone)
+        tell("alone again", asyncio.run(measure(cluster, alice, options.seconds)), alone)
     print(f"load average at the end {os.getloadavg()[0]:.2f}; at most {BOUND:g} times alone is wanted")
     return 0 if all(calm) else 1
 

@@ -82,7 +82,10 @@ class Access:
         tops = {name: [role.partition("/")[0] for role in grant.roles] for name, grant in self._grants.items()}
         firsts = ((name, next((role for role in own if role != DEFAULT_ROLE), "")) for name, own in tops.items())
         self._teams = {name: GROUP_PREFIX + role for name, role in firsts if role and name not in TRUSTED}
-        self.team_count = len(set(self._teams.values()))
+        self._members: dict[str, list[Principal]] = {}
+        for name, team in self._teams.items():
+            self._members.setdefault(team, []).append(Principal(name))
+        self.team_count = len(self._members)
         """The number of teams that have a role of their own; 0 if the table is not enforced."""
         self.top_roles = frozenset(role for own in tops.values() for role in own)
         """The top-level roles that the table lists."""
@@ -91,6 +94,14 @@ class Access:
         """The team for which the principal's use of shared bounds counts, whatever role it acts in: `@ROLE`, with its
         first top-level role other than `*`. Without one, the principal itself."""
         return self._teams.get(principal, principal)
+
+    def teammates(self, principal: str) -> Sequence[Principal]:
+        """The principals with the same `home_of`, including `principal`. They share the limits for each principal."""
+        return self._members.get(self.home_of(principal)) or (Principal(principal),)
+
+    def holder_text(self, principal: str) -> str:
+        """Who has reached a limit for each principal, as the subject of a sentence."""
+        return f"Principal '{principal}'" + (" with its team" if len(self.teammates(principal)) > 1 else "")
 
     def is_full_for(self, principal: str, count: int, limit: int, principals: Iterable[str]) -> bool:
         """`fair_bounds.is_full_for`, with the entries of all principals of one `home_of` counted together."""

@@ -44,8 +44,7 @@ def name_conflict(state: RegistryState, command: CreateJob) -> str | None:
 def admission_error(state: RegistryState, command: CreateJob) -> str | None:
     """Why the principal has no room for the whole submission, or None."""
     principal, max_bytes = command.admit.info.principal, command.admit.max_bytes * ADMISSION_PERCENT // 100
-    account = state.accounts.of.get(principal)
-    used_bytes = 0 if account is None else account.live_bytes
+    used_bytes = sum(account.live_bytes for account in state.team_accounts(principal))
     if used_bytes + command.size_bytes <= max_bytes:
         return None
     return (

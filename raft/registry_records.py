@@ -29,7 +29,7 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.raft.accounts import Accounts, size_of
+from mesos_actor.raft.accounts import Account, Accounts, size_of
 
 VERSION = 4
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
@@ -188,12 +188,16 @@ class RegistryState:
             f"The registry holds {self.size_bytes} bytes, the most that it may; tear down frameworks or remove agents"
         )
 
+    def team_accounts(self, principal: Principal) -> list[Account]:
+        """The accounts that count towards the principal's limits: its own and those of its teammates."""
+        return [self.accounts.of[name] for name in self.access.teammates(principal) if name in self.accounts.of]
+
     def account_error(self, record: FrameworkRecord, max_bytes: int) -> str | None:
         """Why a new or larger framework record exceeds its principal's limit `max_bytes` (0: unlimited) or the limit
         for all frameworks, or None."""
         principal, before = record.info.principal, self.frameworks.get(record.framework_id)
-        account, needed = self.accounts.of.get(principal), size_of(record) - size_of(before)
-        taken = 0 if account is None else account.live_bytes
+        needed = size_of(record) - size_of(before)
+        taken = sum(account.live_bytes for account in self.team_accounts(principal))
         if max_bytes and taken + needed > max_bytes:
             return (
                 f"The frameworks of '{principal}' take {taken} bytes of the registry, and this would be {needed} more;"

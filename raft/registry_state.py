@@ -234,11 +234,11 @@ def _admit_framework(
 
 def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFramework) -> str | None:
     """Why this framework would exceed its principal's limits, or None."""
-    account = state.accounts.of.get(new.info.principal)
-    if account is not None and 0 < command.max_frameworks <= account.live:
+    live = sum(account.live for account in state.team_accounts(new.info.principal))
+    if 0 < command.max_frameworks <= live:
         return (
-            f"Principal '{new.info.principal}' has {account.live} frameworks; the bound is {command.max_frameworks}"
-            " (max_frameworks_per_principal): tear some down"
+            f"{state.access.holder_text(new.info.principal)} has {live} frameworks; the bound is"
+            f" {command.max_frameworks} (max_frameworks_per_principal): tear some down"
         )
     return state.account_error(new, command.max_bytes)
 

@@ -27,6 +27,7 @@ from mesos_actor.runtime.actor_system import LOCAL, ActorSystem, Cell
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.runtime.timers import Timers
+from mesos_actor.transport.stalls import LONG_STEP_NS
 from mesos_actor.transport.transport import Regulated, Transport
 
 Arguments = TypeVarTuple("Arguments")
@@ -100,6 +101,8 @@ class MessageLoop(ActorSystem):
         self.transport: Transport | None = None
         #: the transport, if it supports backpressure
         self._regulated: Regulated | None = None
+        #: a handler that takes longer is logged, or charged to its sender
+        self._long_ns = min(LONG_STEP_NS, settings.slow_handler_ms * 1_000_000)
         self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
         self._seeds = random.SystemRandom()
         self._timers = Timers()
@@ -205,7 +208,7 @@ class MessageLoop(ActorSystem):
         inbox = self._inbox
         routes = self._routes
         monotonic_ns = time.monotonic_ns
-        slow_ns = self.settings.slow_handler_ms * 1_000_000
+        slow_ns = self._long_ns
         offset_us = self._offset_us
         started_ns = monotonic_ns()
         count = min(self.settings.turn_messages, len(inbox))
@@ -241,6 +244,8 @@ class MessageLoop(ActorSystem):
             ended_ns = monotonic_ns()
             if ended_ns - started_ns > slow_ns:
                 self._check_slow(target, type(message).__name__, ended_ns - started_ns)
+                if self._regulated is not None:
+                    self._regulated.charge(node_of(sender), principal, ended_ns - started_ns)
             started_ns = ended_ns
         if count and not inbox and not self._stopping:
             self._fire_due()  # so that an update and the offer of the freed resources leave in one frame

@@ -1,8 +1,10 @@
 """Fair queuing of received messages that the process cannot take yet, with one queue per account.
 
-An **account** is the unit of fairness: a client's or executor's principal with all its connections, or one node that
-holds the cluster's key. Accounts are served round-robin, so a heavy sender delays only itself. A frame's cost is its
-size plus `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
+An **account** is the unit of fairness: a client's or executor's principal with all its connections (in a leader that
+has teams, all principals of a team), or one node that holds the cluster's key.
+
+Accounts are served round-robin, so a heavy sender delays only itself. A paused account gets no turn. A frame's cost is
+its size plus `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
 """
 
 from __future__ import annotations
@@ -89,12 +91,31 @@ class Intake:
     """The queues of all accounts, served round-robin."""
 
     def __init__(self) -> None:
-        #: Accounts with queued parcels, in serving order. Empty if nothing is queued.
+        #: Accounts with queued parcels, in serving order. Empty if nothing can be taken.
         self.turns: deque[Account] = deque()
         self.cost_bytes = 0
         #: The part of `cost_bytes` that clients and executors have sent.
         self.clients_bytes = 0
         self._accounts: dict[str, Account] = {}
+        #: The names of the accounts that are left out of `turns`.
+        self.paused: set[str] = set()
+
+    @property
+    def messages(self) -> int:
+        """The number of queued messages."""
+        return sum(account.messages for account in self._accounts.values())
+
+    def pause(self, name: str) -> None:
+        """Give the account no turn until `resume`. Its parcels are still queued."""
+        if name in self._accounts and name not in self.paused:
+            self.turns.remove(self._accounts[name])
+        self.paused.add(name)
+
+    def resume(self, name: str) -> None:
+        """End the pause of a paused account."""
+        self.paused.remove(name)
+        if name in self._accounts:
+            self.turns.append(self._accounts[name])
 
     def get(self, name: str) -> Account | None:
         """The named account; None if it has nothing queued."""
@@ -102,18 +123,19 @@ class Intake:
 
     def greediest(self) -> Account:
         """The account with the highest queued cost. The intake must not be empty."""
-        return max(self.turns, key=lambda account: account.cost_bytes)
+        return max(self._accounts.values(), key=lambda account: account.cost_bytes)
 
     def greediest_client(self) -> Account:
         """The client's or executor's account with the highest queued cost. There must be one."""
-        return max((account for account in self.turns if account.is_client), key=lambda account: account.cost_bytes)
+        return max((one for one in self._accounts.values() if one.is_client), key=lambda account: account.cost_bytes)
 
     def add(self, name: str, parcel: Parcel) -> Account:
         """Append `parcel` to its node's queue."""
         account = self._accounts.get(name)
         if account is None:
             account = self._accounts[name] = Account(name, not is_trusted(parcel.principal))
-            self.turns.append(account)
+            if name not in self.paused:
+                self.turns.append(account)
         account.nodes.setdefault(parcel.node, deque()).append(parcel)
         account.messages += parcel.left
         account.costs_bytes[parcel.node] = account.costs_bytes.get(parcel.node, 0) + parcel.cost_bytes
@@ -166,7 +188,8 @@ class Intake:
             return dropped
         del account.costs_bytes[node]
         if not account.nodes:
-            self.turns.remove(account)
+            if name not in self.paused:
+                self.turns.remove(account)
             del self._accounts[name]
         return dropped
 

@@ -55,5 +55,8 @@ class Regulated(Protocol):
         """Whether received messages are waiting for delivery."""
         ...
 
+    def charge(self, node: Node, principal: Principal, took_ns: int) -> None:
+        """Report a long step for a message from `node`. Its team may be paused for it: see stalls.py."""
+
     def let_in(self, turn_ns: int = 0) -> None:
         """Deliver some waiting messages if the process has room. `turn_ns` is the duration of its last turn."""

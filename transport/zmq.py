@@ -28,6 +28,7 @@ from mesos_actor.transport.handshakes import Handshakes
 from mesos_actor.transport.intake import Intake
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.settings import LISTENER_INTERVALS, TransportSettings
+from mesos_actor.transport.stalls import Stalls
 from mesos_actor.transport.transport import Deliver, LinkLost
 from mesos_actor.transport.zap import Authenticator, Report
 from mesos_actor.transport.zmq_links import Connection, Connections, empty_frame, is_dialable
@@ -81,7 +82,7 @@ class ZmqTransport(ReceivingHalf):
         self._max_connections = min(self._settings.max_connections, limit * 3 // 4)
         self._max_client_connections = min(self._settings.max_client_connections, max(1, self._max_connections // 2))
         self._intake = Intake()
-        self._turns = self._intake.turns
+        self._turns, self._paused, self._stalls = self._intake.turns, self._intake.paused, Stalls()
         self._untold = {}
         self._waiting = lambda: 0
         self._sweep_timer: asyncio.TimerHandle | None = None

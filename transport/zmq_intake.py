@@ -18,6 +18,7 @@ from mesos_actor.protocol.ids import Address, Node, Principal, address
 from mesos_actor.transport.codec import Bulk, Envelope, Frame, Unreadable, packed, read_envelope
 from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_trusted
 from mesos_actor.transport.security import CLUSTER
+from mesos_actor.transport.stalls import LONG_STEP_NS, Stalls
 from mesos_actor.transport.zmq_links import Connection, Link
 from mesos_actor.transport.zmq_sending import SENDS_TOO_MUCH, SendingHalf
 from mesos_actor.transport.zmq_sockets import Dialled
@@ -51,6 +52,11 @@ class IntakePart(SendingHalf):
     _portion = PORTION
     _waiting: Callable[[], int]
     _urgent: frozenset[str] = frozenset()
+    #: Alias of `_intake.paused`, read for every frame.
+    _paused: set[str]
+    _stalls: Stalls
+    team_of: Callable[[Principal], str] | None = None
+    """Returns the account that a client's new links share with its team; empty if its stalls are not limited."""
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
         """See transport.Regulated."""
@@ -60,7 +66,7 @@ class IntakePart(SendingHalf):
     @property
     def waiting_messages(self) -> int:
         """The number of messages in the intake."""
-        return sum(account.messages for account in self._intake.turns)
+        return self._intake.messages
 
     @property
     def crowded(self) -> bool:
@@ -77,14 +83,34 @@ class IntakePart(SendingHalf):
         self._portion = max(1, self._portion // 2) if turn_ns > LONG_TURN_NS else min(PORTION, self._portion + 1)
         intake = self._intake
         for _ in range(min(len(intake.turns), self._settings.turn_messages)):
-            if self._closed or self._waiting() >= REFILL_BELOW:
+            if self._closed or not intake.turns or self._waiting() >= REFILL_BELOW:
                 return
             parcel, envelopes = intake.take(self._portion)
             if parcel.news:
                 self._untold.pop(parcel.node, None)
                 self._tell_lost(parcel.node)
             else:
+                started_us = self._clock.monotonic_us()
                 self._hand_over(parcel.node, parcel.principal, envelopes)
+                self.charge(parcel.node, parcel.principal, 1_000 * (self._clock.monotonic_us() - started_us))
+
+    def charge(self, node: Node, principal: Principal, took_ns: int) -> None:
+        """See transport.Regulated."""
+        if took_ns <= LONG_STEP_NS or self.team_of is None or not (team := self.team_of(principal)):
+            return
+        now_us, link = self._clock.monotonic_us(), self._links.get(node)
+        self._stalls.charge(team, took_ns, now_us)
+        # A link that is older than the access table has another account.
+        for account in sorted({team, team if link is None else link.account} - self._paused):
+            if pause_us := self._stalls.pause_us(team, now_us):
+                self._count("team_paused", team=team, pause_ms=pause_us // 1_000)
+                self._intake.pause(account)
+                self._loop.call_later(pause_us / 1e6, self._resume, account)
+
+    def _resume(self, account: str) -> None:
+        if not self._closed:
+            self._intake.resume(account)
+            self._let_in_soon()
 
     def _let_in_soon(self) -> None:
         if self._intake_handle is None:
@@ -139,7 +165,7 @@ class IntakePart(SendingHalf):
 
     def _tell_of_loss(self, node: Node, account: str) -> None:
         """Report a lost link after its queued messages: no message of the old epoch may follow the report."""
-        if self._intake.turns and self._intake.holds(account, node):
+        if self._intake.holds(account, node):
             self._untold[node] = account
             self._intake.add(account, Parcel(node, CLUSTER))
         else:

@@ -240,7 +240,8 @@ class ReceivingHalf(IntakePart):
             return 1
         data = _contents(part)
         # Leave a client's messages undecoded if they will be queued.
-        found = self._read(data, connection.node, bool(self._turns) and connection.is_client)
+        is_queued = bool(self._turns) or link.account in self._paused
+        found = self._read(data, connection.node, is_queued and connection.is_client)
         if found is None:
             return 1
         frame, bad = found
@@ -319,7 +320,8 @@ class ReceivingHalf(IntakePart):
             self._lose(link, "replaced")  # the peer was started again, or opened a new epoch
             link = self._links.get(node)  # the link-loss callback may have dialled the node again
         if link is None:
-            account = node if is_trusted(connection.principal) else connection.principal
+            team = self.team_of(connection.principal) if self.team_of else ""
+            account = node if is_trusted(connection.principal) else team or connection.principal
             if self._untold.get(node, account) != account:
                 return "claimed"  # our actors have not yet seen the previous owner's link end
             link = self._links[node] = Link(node, self._clock.monotonic_us())
@@ -372,7 +374,7 @@ class ReceivingHalf(IntakePart):
         node, principal, deliver = link.node, source.principal, self._deliver
         # A short frame is a Bulk only while the intake is not empty.
         is_bulk = size_bytes > SHORT_FRAME_BYTES and isinstance(frame, Bulk)
-        if self._turns or is_bulk or self._waiting() + count > source.room:
+        if self._turns or is_bulk or link.account in self._paused or self._waiting() + count > source.room:
             self.counters["messages_received"] += count
             self._put_aside(link, source, frame, size_bytes)
             for item in bad:

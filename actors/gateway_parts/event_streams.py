@@ -38,7 +38,7 @@ from mesos_actor.protocol.messages.watching import FrameworkRow
 HEARTBEAT_US = 15 * SECOND_US
 """The longest time between two events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
 MAX_STREAMS = 1_000
-"""At this limit a new stream closes the oldest stream of the principal that has most (Mesos closes the oldest of
+"""At this limit a new stream closes the oldest stream of the team that has most (Mesos closes the oldest of
 all: --max_operator_event_stream_subscribers)."""
 
 
@@ -55,8 +55,9 @@ class EventStreams:
     def begin(self, ctx: Context, request: HttpRequest, writer: PartWriter, state: bytes) -> None:
         """Open a stream. `state` is the encoded GetState to which later events apply."""
         if len(self.open) >= MAX_STREAMS:
-            ((largest, _),) = Counter(self._principals.values()).most_common(1)
-            self._end(ctx, next(one for one, principal in self._principals.items() if principal == largest))
+            teams = {one: self._mirror.access.home_of(principal) for one, principal in self._principals.items()}
+            ((largest, _),) = Counter(teams.values()).most_common(1)
+            self._end(ctx, next(one for one, team in teams.items() if team == largest))
         self._end_outdated(ctx)
         exchange = request.exchange
         self._principals[exchange] = request.principal

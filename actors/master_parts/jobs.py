@@ -82,7 +82,8 @@ class Jobs:
         return None
 
     def _pending_bytes(self, principal: Principal) -> int:
-        own = (operation for operation in self.registry.pending.all() if operation.principal == principal)
+        team = self.cluster.access.teammates(principal)
+        own = (operation for operation in self.registry.pending.all() if operation.principal in team)
         messages = (request.message for operation in own for request in operation.requests)
         return sum(_size_bytes(message) for message in messages if isinstance(message, SubmitJob))
 

@@ -50,6 +50,8 @@ FEW_TASKS = 4
 """The resources of a launch with more tasks are subtracted together."""
 OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
+FULL_REFUSE_US = 1_000_000
+"""The least filter after a launch for which its team had no memory. A scheduler would otherwise retry at once."""
 
 _NOTHING = Resources()
 _VOIDED = {
@@ -62,13 +64,14 @@ _VOIDED = {
 class _Grant:
     """The offers that an accept uses, no longer outstanding: their agent, their role, and what is left of them."""
 
-    __slots__ = ("agent", "offered", "origin", "rest", "role")
+    __slots__ = ("agent", "is_full", "offered", "origin", "rest", "role")
 
     def __init__(self, agent: AgentEntry, role: Role, rest: Resources) -> None:
         self.agent = agent
         self.role = role
         self.offered = self.rest = rest
         self.origin: LaunchOrigin | None = None
+        self.is_full = False
 
 
 class _Void:
@@ -107,7 +110,7 @@ class Launches:
         if (
             sum([len(one.tasks) + (OPERATION_COST if one.preceded_by else 0) for one in message.operations]) > room
             and self.sessions.catching_up != framework.framework_id
-            and not self.sessions.postponed.has_room(framework.framework_id, framework.info.principal)
+            and not self.sessions.postponed.has_room(framework.framework_id, self.sessions.team_of(framework))
         ):
             self.offers.give_back(ctx, framework, message.offer_ids)
             text = f"Too many accepts of more than {room} tasks are under way: send this one again later"
@@ -130,6 +133,8 @@ class Launches:
         later = self._go_through(ctx, framework, message.operations, room, grant)
         offered, rest = grant.offered, grant.rest
         refuse_us = validation.refuse_us(message.filters)
+        if grant.is_full:
+            refuse_us = max(refuse_us, FULL_REFUSE_US)
         if rest is offered or not self.backoff.is_at_ease(framework.framework_id):
             self.offers.answered(ctx, framework, rest is not offered, refuse_us)
         if rest is not offered and (used := offered - rest):
@@ -213,7 +218,8 @@ class Launches:
             room = max(0, room - len(tasks))
             if isinstance(place, _Grant):
                 problem = self._group_error(framework, place, launch) if tasks and tasks[0].group else None
-                launch_tasks = self._launch_within_limit if self.limits.are_set else self._launch
+                is_limited = self.limits.are_set or self.cluster.access.enforced
+                launch_tasks = self._launch_within_limit if is_limited else self._launch
                 refused, text = launch_tasks(ctx, framework, place, tasks, problem)
             else:
                 refused, text = self._drop(ctx, framework, place, tasks)
@@ -251,13 +257,18 @@ class Launches:
     def _launch_within_limit(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
     ) -> tuple[int, str]:
-        """Like `_launch`, but drop the tasks beyond the principal's limit. A group is dropped whole."""
+        """Like `_launch`, but drop the tasks beyond the team's limits. A group is dropped whole."""
         room = self.limits.task_room(framework.info.principal)
+        if self.cluster.access.enforced:
+            fitting = self.cluster.memory.take_task_room(framework, grant.agent, tasks[:room], ctx.now_us)
+            if fitting < min(room, len(tasks)):
+                room, grant.is_full = fitting, True
         room = 0 if room < len(tasks) and tasks[0].group else room
         refused, text = self._launch(ctx, framework, grant, tasks[:room], group_problem)
         if room >= len(tasks):
             return refused, text
         problem = f"The task would exceed max_tasks_per_principal ({self.settings.max_tasks_per_principal})"
+        problem = self.cluster.memory.full_text if grant.is_full else problem
         self._drop(ctx, framework, _Void(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, problem), tasks[room:])
         return refused + len(tasks) - room, text or problem
 
@@ -415,6 +426,8 @@ class Launches:
         """Build the status of a refused launch, and record the refusal for `why` queries."""
         self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
         framework.refusals.append((ctx.now_us, agent_id, task.task_id, text))
+        if self.cluster.access.enforced:
+            self.cluster.memory.add_past(framework, framework.refusals[-1])
         return Status(
             task_id=task.task_id,
             state=state,

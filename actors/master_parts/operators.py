@@ -15,6 +15,7 @@ from mesos_actor.actors.master_parts.registry_client import RegistryClient, requ
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.sharing.principal_limits import frameworks_of_team
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
 from mesos_actor.protocol.messages.clients import Instruct, Query, SetRoleWeight
 from mesos_actor.protocol.messages.containers import ReportCondition
@@ -105,7 +106,7 @@ class Operators:
     def _is_full(self, framework: FrameworkEntry, count: int) -> bool:
         if not FEW_INSTRUCTIONS <= count < MAX_INSTRUCTIONS:
             return count >= MAX_INSTRUCTIONS
-        own = self.cluster.frameworks_of[framework.info.principal]
+        own = frameworks_of_team(self.cluster, framework.info.principal)
         return sum(len(self.instructions.get(one.framework_id, ())) for one in own) >= MAX_OWNER_INSTRUCTIONS
 
     def _may_instruct(self, principal: str, framework: FrameworkEntry, message: Instruct) -> bool:

@@ -10,7 +10,7 @@ from collections import Counter, deque
 import msgspec
 
 from mesos_actor.actors.master_parts.reconciliation import MAX_QUESTIONS
-from mesos_actor.protocol.ids import FrameworkId, Principal
+from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import Accept, Decline, Reconcile
 from mesos_actor.protocol.messages.values import Launch
@@ -20,7 +20,7 @@ MAX_WAITING = 10_000
 MAX_LONG = 4
 """Limit on large accepts in progress per framework: each may have the maximum message size."""
 MAX_PRINCIPAL_BYTES = 40 << 20
-"""Limit on the memory of the waiting messages of all frameworks of a principal. One message may exceed it."""
+"""Limit on the memory of the waiting messages of all frameworks of a team. One message may exceed it."""
 OBJECT_BYTES, OBJECTS_PER_TASK = 100, 7
 """For the estimate of that memory."""
 
@@ -52,18 +52,21 @@ class Begun(Launch, frozen=True):
 class _Queue:
     """One framework's messages, oldest first, each with its cost in bytes."""
 
-    def __init__(self, principal: Principal) -> None:
-        self.principal = principal
+    def __init__(self, team: str) -> None:
+        self.team = team
         self.messages: deque[tuple[Message, int]] = deque()
         self.questions = 0
 
 
 class Postponed:
-    """A queue for each framework that has something waiting; frameworks take turns."""
+    """A queue for each framework that has something waiting; teams take turns, and so do the frameworks of each.
+    A team is a value of `Access.home_of`."""
 
     def __init__(self) -> None:
         self._queues: dict[FrameworkId, _Queue] = {}
-        self._costs_bytes: Counter[Principal] = Counter()
+        #: team -> its frameworks that have a queue; both in the order of their turns
+        self._turns: dict[str, dict[FrameworkId, None]] = {}
+        self._costs_bytes: Counter[str] = Counter()
         #: the cost of the message taken last, which its rest inherits
         self._taken_bytes = 0
 
@@ -73,18 +76,18 @@ class Postponed:
     def __contains__(self, framework: object) -> bool:
         return framework in self._queues
 
-    def has_room(self, framework: FrameworkId, principal: Principal) -> bool:
+    def has_room(self, framework: FrameworkId, team: str) -> bool:
         """Whether one more long accept of this framework may begin. If so, `put` takes its rest."""
-        queue = self._queues.get(framework) or _Queue(principal)
+        queue = self._queues.get(framework) or _Queue(team)
         accepts = sum(isinstance(message, Accept) for message, _ in queue.messages)
         return accepts < MAX_LONG and not self._is_full(queue)
 
     def _is_full(self, queue: _Queue) -> bool:
-        return len(queue.messages) >= MAX_WAITING or self._costs_bytes[queue.principal] >= MAX_PRINCIPAL_BYTES
+        return len(queue.messages) >= MAX_WAITING or self._costs_bytes[queue.team] >= MAX_PRINCIPAL_BYTES
 
-    def put(self, framework: FrameworkId, principal: Principal, message: Message, first: bool = False) -> bool:
+    def put(self, framework: FrameworkId, team: str, message: Message, first: bool = False) -> bool:
         """Queue a message: at the front with `first`, for the rest of the one taken last. False if there is no room."""
-        queue = self._queues.get(framework) or _Queue(principal)
+        queue = self._queues.get(framework) or _Queue(team)
         questions = queue.questions + _questions(message)
         if first:
             cost_bytes = self._taken_bytes
@@ -95,33 +98,41 @@ class Postponed:
             cost_bytes = _cost_bytes(message)
             queue.messages.append((message, cost_bytes))
         queue.questions = questions
-        self._costs_bytes[queue.principal] += cost_bytes
+        self._costs_bytes[queue.team] += cost_bytes
         self._queues[framework] = queue
+        self._turns.setdefault(queue.team, {})[framework] = None
         return True
 
     def take(self) -> tuple[FrameworkId, Message] | None:
-        """Pop the next message, in round-robin order of the frameworks."""
-        framework = next(iter(self._queues), None)
-        if framework is None:
+        """Pop the next message, in round-robin order of the teams and of their frameworks."""
+        team = next(iter(self._turns), None)
+        if team is None:
             return None
+        own = self._turns.pop(team)
+        del own[framework := next(iter(own))]
         queue = self._queues.pop(framework)
         message, self._taken_bytes = queue.messages.popleft()
         queue.questions -= _questions(message)
-        self._deduct(queue.principal, self._taken_bytes)
+        self._deduct(queue.team, self._taken_bytes)
         if queue.messages:
-            self._queues[framework] = queue
+            self._queues[framework], own[framework] = queue, None
+        if own:
+            self._turns[team] = own
         return framework, message
 
     def forget(self, framework: FrameworkId) -> None:
         """Discard the queue of a disconnected framework."""
         queue = self._queues.pop(framework, None)
         if queue is not None:
-            self._deduct(queue.principal, sum(cost_bytes for _, cost_bytes in queue.messages))
+            del self._turns[queue.team][framework]
+            if not self._turns[queue.team]:
+                del self._turns[queue.team]
+            self._deduct(queue.team, sum(cost_bytes for _, cost_bytes in queue.messages))
 
-    def _deduct(self, principal: Principal, cost_bytes: int) -> None:
-        self._costs_bytes[principal] -= cost_bytes
-        if not self._costs_bytes[principal]:
-            del self._costs_bytes[principal]
+    def _deduct(self, team: str, cost_bytes: int) -> None:
+        self._costs_bytes[team] -= cost_bytes
+        if not self._costs_bytes[team]:
+            del self._costs_bytes[team]
 
 
 def _questions(message: Message) -> int:

@@ -128,6 +128,10 @@ class Sessions:
         if framework is not None and framework.connected:
             ctx.send(framework.address, Update(task.framework_id, status))
 
+    def team_of(self, framework: FrameworkEntry) -> str:
+        """The team whose turns and limits the framework's postponed messages use."""
+        return self.cluster.access.home_of(framework.info.principal)
+
     def go_on_later(self, ctx: Context, framework: FrameworkEntry, rest: FrameworkMessage) -> None:
         """Postpone the rest of a large message to a later turn, so that other messages are handled in between."""
         self._postpone(ctx, framework, rest)
@@ -144,7 +148,7 @@ class Sessions:
 
     def _postpone(self, ctx: Context, framework: FrameworkEntry, message: FrameworkMessage) -> None:
         first = self.catching_up == framework.framework_id
-        if not self.postponed.put(framework.framework_id, framework.info.principal, message, first):
+        if not self.postponed.put(framework.framework_id, self.team_of(framework), message, first):
             text = "Too many messages of this framework or its principal wait for launches: send this one again later"
             self.replies.refuse(ctx, framework.address, message, "full", text)
 

@@ -74,7 +74,7 @@ class Tasks:
             if not is_next:
                 if self.cluster.is_acknowledged(task, status.update_id):
                     ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, task.task_id, task.acknowledged))
-                return  # otherwise its predecessor is missing: forward nothing until the agent resends both
+                return  # otherwise it is not cached: forward nothing until the agent resends it
             # An update without an id is sent once: a disconnected framework learns of it by reconciliation.
             if (framework.connected or not status.update_id) and task.forwarded not in TERMINAL:
                 task.forwarded = status.state

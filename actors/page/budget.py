@@ -1,4 +1,4 @@
-"""Limits the work that pages cause, so that the gateway stays responsive and no principal stalls others' pages."""
+"""Limits the work that pages cause, so that the gateway stays responsive and no team stalls others' pages."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ ROWS_PER_S = 200_000
 BURST_US = 10 * SECOND_US
 """The unused rows of this much time can be spent at once."""
 SHARE = 2
-"""One principal gets one in this many of the rows."""
+"""One team gets one in this many of the rows."""
 
 
 class Budget:
@@ -19,13 +19,13 @@ class Budget:
         self._full_us = 0
         self._own_full_us: dict[str, int] = {}
 
-    def allows(self, principal: str, now_us: int) -> bool:
-        """Whether work for `principal` may begin now."""
-        return max(self._full_us, self._own_full_us.get(principal, 0)) < now_us + BURST_US
+    def allows(self, team: str, now_us: int) -> bool:
+        """Whether work for `team` may begin now."""
+        return max(self._full_us, self._own_full_us.get(team, 0)) < now_us + BURST_US
 
-    def spend(self, principal: str, rows: int, now_us: int) -> None:
+    def spend(self, team: str, rows: int, now_us: int) -> None:
         """Count work that was done."""
         cost_us = rows * SECOND_US // ROWS_PER_S
         self._full_us = max(self._full_us, now_us) + cost_us
         self._own_full_us = {name: full_us for name, full_us in self._own_full_us.items() if full_us > now_us}
-        self._own_full_us[principal] = self._own_full_us.get(principal, now_us) + SHARE * cost_us
+        self._own_full_us[team] = self._own_full_us.get(team, now_us) + SHARE * cost_us

@@ -159,8 +159,8 @@ class Page:
         self.streams[request.exchange] = _Stream(request.principal, query, cursor, once)
         if not once:
             ctx.send(HTTP, HttpResponse(request.exchange, 200, _STREAM, more=True))
-        if len(self.streams) == 1 or self._budget.allows(request.principal, ctx.now_us):
-            self._budget.spend(request.principal, ROWS_PER_REQUEST, ctx.now_us)
+        if len(self.streams) == 1 or self._budget.allows(home_of(request.principal), ctx.now_us):
+            self._budget.spend(home_of(request.principal), ROWS_PER_REQUEST, ctx.now_us)
             self._wake(ctx)
 
     def _wake(self, ctx: Context) -> None:
@@ -237,8 +237,11 @@ class Page:
             for key in self._keys(stream):
                 readers.setdefault(key, []).append(stream)
         self._built = {key: self._built.get(key) or _Built() for key in readers}
+        home_of = self._feed.mirror.access.home_of
         for key, built in sorted(self._built.items(), key=lambda pair: pair[1].due_us):
-            payers = (one for one in readers[key] if not key[1] or self._budget.allows(one.principal, ctx.now_us))
+            payers = (
+                one for one in readers[key] if not key[1] or self._budget.allows(home_of(one.principal), ctx.now_us)
+            )
             if built.due_us > ctx.now_us or (payer := next(payers, None)) is None:
                 continue
             scene = Scene(self._sight(payer), self._tiles, self._usage, self.polls, ctx.now_us)
@@ -248,7 +251,7 @@ class Page:
             pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
             # Until the leader has answered the poll, cheap views are built again at once.
             built.due_us = ctx.now_us + pause_us - (0 if self.polls.is_fresh(ctx.now_us) else SECOND_US)
-            self._budget.spend(payer.principal, scene.scanned, ctx.now_us)
+            self._budget.spend(home_of(payer.principal), scene.scanned, ctx.now_us)
 
     def _answer_once(self, ctx: Context, exchange: int, stream: _Stream) -> None:
         if parts := self._built[self._keys(stream)[1]].parts:
@@ -258,13 +261,13 @@ class Page:
 
     def _news(self, ctx: Context, exchange: int, stream: _Stream, hosts: dict[tuple[str, str], bytes]) -> list[bytes]:
         """Return the events that the stream lacks. `hosts` shares the encoded tiles among the streams of one tick."""
-        sight, chunks = self._sight(stream), []
+        sight, chunks, team = self._sight(stream), [], self._feed.mirror.access.home_of(stream.principal)
         cursor = self._tiles.cursor(sight)
         if stream.cursor != cursor:
-            if (sight.key, stream.cursor) not in hosts and self._budget.allows(stream.principal, ctx.now_us):
+            if (sight.key, stream.cursor) not in hosts and self._budget.allows(team, ctx.now_us):
                 data, count = self._tiles.since(stream.cursor, sight)
                 hosts[sight.key, stream.cursor] = event("hosts", data)
-                self._budget.spend(stream.principal, count * (ROWS_PER_TILE if sight.key else 1), ctx.now_us)
+                self._budget.spend(team, count * (ROWS_PER_TILE if sight.key else 1), ctx.now_us)
             if (sight.key, stream.cursor) in hosts:
                 chunks.append(hosts[sight.key, stream.cursor])
                 stream.cursor = cursor

@@ -69,6 +69,11 @@ class GangLaunches:
         if count > self.launches.limits.task_room(framework.info.principal):
             text = f"The gang would exceed max_tasks_per_principal ({self.settings.max_tasks_per_principal})"
             return TaskState.DROPPED, Reason.TASK_UNAUTHORIZED, text
+        if (cluster := self.launches.cluster).access.enforced:
+            places = zip(map(cluster.agents.__getitem__, agents), message.accepts, strict=True)
+            gang = [(agent, launch.tasks) for agent, accept in places for launch in accept.operations]
+            if not cluster.memory.fits(framework, gang, ctx.now_us):
+                return TaskState.DROPPED, Reason.TASK_UNAUTHORIZED, cluster.memory.full_text
         tasks = (task for accept in message.accepts for launch in accept.operations for task in launch.tasks)
         problem = next(
             (f"task '{name}' is in it twice" for name, n in Counter(t.task_id for t in tasks).items() if n > 1), ""

@@ -5,12 +5,13 @@ They apply while the access table is enforced. A request within the allowance of
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.sharing.principal_limits import frameworks_of_team
 from mesos_actor.protocol.ids import Principal, Role
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Task
 from mesos_actor.protocol.ownership import TRUSTED
@@ -32,7 +33,7 @@ def role_levels_error(
     extra, home_of = _extra_levels(info), cluster.access.home_of
     if not _is_bounded(cluster, info.principal) or extra <= (0 if old is None else _extra_levels(old.info)):
         return None
-    others = [one.info for one in _of_team(cluster, info.principal) if one is not old]
+    others = [one.info for one in frameworks_of_team(cluster, info.principal) if one is not old]
     others += (one for one in pending if home_of(one.principal) == home_of(info.principal))
     if extra + sum(map(_extra_levels, others)) <= MAX_EXTRA_LEVELS:
         return None
@@ -46,7 +47,7 @@ def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: 
     framework.extra_demand_bytes, owner = 0, framework.info.principal
     if not _is_bounded(cluster, owner) or (size_bytes := len(msgspec.msgpack.encode(demands))) <= FREE_DEMAND_BYTES:
         return None
-    left_bytes = MAX_EXTRA_DEMAND_BYTES - sum(one.extra_demand_bytes for one in _of_team(cluster, owner))
+    left_bytes = MAX_EXTRA_DEMAND_BYTES - sum(one.extra_demand_bytes for one in frameworks_of_team(cluster, owner))
     if size_bytes - FREE_DEMAND_BYTES > left_bytes:
         return (
             f"Demands have {size_bytes} bytes, and your team has {left_bytes + FREE_DEMAND_BYTES} left; declare fewer"
@@ -90,11 +91,6 @@ def _ports(bundles: Iterable[Resources]) -> int:
 
 def _is_bounded(cluster: ClusterState, principal: Principal) -> bool:
     return cluster.access.enforced and principal not in TRUSTED
-
-
-def _of_team(cluster: ClusterState, principal: Principal) -> Iterator[FrameworkEntry]:
-    home_of = cluster.access.home_of
-    return (one for name, own in cluster.frameworks_of.items() if home_of(name) == home_of(principal) for one in own)
 
 
 def _extra_levels(info: FrameworkInfo) -> int:

@@ -330,6 +330,7 @@ class Daemon:
                 measure = functools.partial(of_leader, runtime, registry, history)
                 made = MeteredMaster(settings, lambda: TimedAllocator(share_permille), measure, keeps_history)
             made.cluster_keys = lambda: self._sealing_keys
+            self._transport().team_of = made.team_of
             return made
 
         runtime.add_port("registry", registry)

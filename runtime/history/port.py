@@ -340,7 +340,8 @@ class HistoryPort:
         key = (request.client, request.query.operation_id)
         if key in self._queries:
             return  # a client repeats its query until it has an answer
-        own = sum(one.request.principal == request.principal for one in self._queries.values())
+        team = request.team or request.principal
+        own = sum((one.request.team or one.request.principal) == team for one in self._queries.values())
         if own >= MAX_QUERIES_PER_PRINCIPAL or len(self._queries) >= MAX_QUERIES:
             text = f"{len(self._queries)} history queries are in progress, {own} of them yours; ask again later"
             self._outlet.send(MASTER, HistoryRead(*key, reason="full", text=text))

@@ -77,7 +77,12 @@ EXPIRED = {
     FRAMEWORKS: "max(submitted_us, ended_us) < :before_us",
     USAGE: f"day < :before_us / {DAY_US}",
 }
-"""The condition of rows that are too old, in the order in which a full store gives up its tables."""
+"""The condition of rows that are too old."""
+_TOP_ROLE = "substr(role, 1, instr(replace(role, ' ', '/') || '/', '/') - 1)"
+TEAM = f"CASE WHEN {_TOP_ROLE} IN ('', '*') THEN ' ' || principal ELSE {_TOP_ROLE} END"
+"""The team of a task or framework: its first top-level role, or in the role `*` its principal. No role has a space."""
+CENSUS_PARTS = 20
+"""The teams' sizes are counted again, which reads every row, after one such part of them has been deleted."""
 
 
 class Cursor(NamedTuple):
@@ -106,6 +111,9 @@ class HistoryStore:
         """By the name of the other master."""
         self.id, self.position = self.cursors.pop("")
         self.size_bytes = self._size_bytes()
+        #: (team, table) -> (its ended rows, their mean size in bytes), at the last census less the deletions since
+        self._census: dict[tuple[str, Table], tuple[int, float]] = {}
+        self._census_left_bytes = 0.0
 
     def _create(self, table: Table) -> None:
         """Create the table, and add the columns of fields that are newer than the file."""
@@ -163,16 +171,44 @@ class HistoryStore:
         return msgspec.json.decode(text, type=tuple[table.row, ...]), last  # type: ignore[name-defined]
 
     def prune(self, before_us: int, max_bytes: int) -> int:
-        """Delete some rows that are older than `before_us`, or else, above `max_bytes`, the oldest tasks. Frameworks
-        and then usage are deleted for space only if no ended task is left. Returns the number of deleted rows."""
+        """Delete some rows that are older than `before_us`, or else, above `max_bytes`, the oldest tasks of the team
+        that has most. Its frameworks are deleted only if it has no ended task left, and usage only if no team has
+        either. Returns the number of deleted rows."""
         deleted = sum(self._delete(table, where, {"before_us": before_us}) for table, where in EXPIRED.items())
-        for table in EXPIRED:
-            if not deleted and self._size_bytes() > max_bytes:
-                deleted = self._delete(table, "true" if table is USAGE else "ended_us > 0", {}, max_bytes)
+        if not deleted and self._size_bytes() > max_bytes:
+            deleted = self._evict(max_bytes) or self._delete(USAGE, "true", {}, max_bytes)
         self.size_bytes = self._size_bytes()
         return deleted
 
-    def _delete(self, table: Table, where: str, values: Mapping[str, int], max_bytes: int = 0) -> int:
+    def _evict(self, max_bytes: int) -> int:
+        """Delete the oldest ended rows of the largest team. Returns their number: 0 only if no team has any."""
+        if self._census_left_bytes <= 0 or not self._census:
+            self._take_census()
+        sizes: dict[str, float] = {}
+        for (team, _), (rows, row_bytes) in self._census.items():
+            sizes[team] = sizes.get(team, 0) + rows * row_bytes
+        if not sizes:
+            return 0
+        team = max(sizes, key=sizes.__getitem__)
+        table = TASKS if (team, TASKS) in self._census else FRAMEWORKS
+        deleted = self._delete(table, f"ended_us > 0 AND {TEAM} = :team", {"team": team}, max_bytes)
+        rows, row_bytes = self._census[team, table]
+        self._census[team, table] = rows - deleted, row_bytes
+        self._census_left_bytes = self._census_left_bytes - deleted * row_bytes if 0 < deleted < rows else 0
+        return deleted or self._evict(max_bytes)  # the census was out of date
+
+    def _take_census(self) -> None:
+        self._census = {}
+        for table in (TASKS, FRAMEWORKS):
+            texts = (f"length(CAST({one.name} AS BLOB))" for one in table.fields if not is_integer(one.type))
+            size = " + ".join((str(4 * len(table.fields)), *texts))
+            teams = f"SELECT {TEAM} AS team, count(*) AS n, avg({size}) AS size FROM {table.name} WHERE ended_us > 0"
+            query = f"SELECT json_group_array(json_array(team, n, size)) FROM ({teams} GROUP BY 1)"
+            for team, rows, row_bytes in msgspec.json.decode(self._db.execute(query).fetchone()[0]):
+                self._census[team, table] = rows, row_bytes
+        self._census_left_bytes = sum(rows * row_bytes for rows, row_bytes in self._census.values()) / CENSUS_PARTS
+
+    def _delete(self, table: Table, where: str, values: Mapping[str, object], max_bytes: int = 0) -> int:
         limit = min(PRUNE_ROWS, 1 + max_bytes // 10_000) if max_bytes else PRUNE_ROWS  # a few per cent of a full store
         oldest = f"SELECT position FROM {table.name} WHERE {where} ORDER BY {table.age} LIMIT {limit}"
         return self._db.execute(f"DELETE FROM {table.name} WHERE position IN ({oldest})", values).rowcount

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from typing import ClassVar
 
 import msgspec
 
+from mesos_actor.actors.master_parts.tables.entries import TaskEntry
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.base import Message
@@ -30,6 +32,7 @@ from mesos_actor.protocol.messages.registry import (
     SetSecret,
     SetWeight,
 )
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Acknowledge, Update
 from mesos_actor.protocol.messages.secrets import PutSecret
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
@@ -40,6 +43,8 @@ from mesos_actor.simulation.world.trace import Event
 
 MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""
+MAX_CHECKED_BYTES = 16 << 20
+"""No simulation reaches a higher limit on a team's memory, so it is not worth the time of checking."""
 ORDERED = (MarkGone, SetAccess, SetCordon, SetMaintenance, SetQuotas, SetSecret, SetWeight)
 """The commands that a principal gets only by an order."""
 
@@ -200,9 +205,49 @@ class SecretsStaySecret(ClusterInvariant):
             self.fail(f"a secret is in {where}")
 
 
+class TeamsMemoryIsBounded(KnowsTheRules):
+    """The labels, executors' data and updates' data that a leader keeps for a team stay within its bounds.
+    The team's work must have begun under an enforced table and this leader: agents report older tasks."""
+
+    name = "teams-memory-is-bounded"
+    looks_at = (*KnowsTheRules.looks_at, Accept, AcceptGang, Acknowledge, Update)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._terms: set[int] = set()
+
+    def look(self, event: Event) -> None:
+        super().look(event)
+        if isinstance(event.message, Leading):
+            self._terms.add(event.message.term)
+        if len(self.tables) == 1 or len(self._terms) > 1 or (leader := self.sim.leading()) is None:
+            return
+        cluster = leader.cluster
+        limit_bytes, live, past = cluster.settings.max_memory_bytes_per_team, Counter[str](), Counter[str]()
+        for one in (*cluster.frameworks.values(), *cluster.completed) if 0 < limit_bytes < MAX_CHECKED_BYTES else ():
+            owner, since = one.info.principal, self.frameworks.get(one.framework_id, (0,))[0]
+            if not self.is_restricted(owner, since) or self.has(owner, "all", since):
+                continue
+            team = min((str(role) for rule in self.rules(owner, since) for role in rule.roles), default=str(owner))
+            executors = (agent.executors.get(one.framework_id, {}).values() for agent in cluster.agents.values())
+            live[team] += sum(len(executor.info.data) for some in executors for executor in some)
+            live[team] += sum(len(status.data) for task in one.tasks.values() for status in task.waiting)
+            live[team] += _labels_bytes(one.tasks.values())
+            past[team] += _labels_bytes(one.completed) + sum(len(name + text) for _, _, name, text in one.refusals)
+        for what, sizes, most_bytes in (("live", live, limit_bytes * 5 // 4), ("past", past, limit_bytes // 4)):
+            for team, size_bytes in sizes.items():
+                if size_bytes > most_bytes:
+                    self.fail(f"the leader keeps {size_bytes} bytes of {what} data of {team!r}, above {most_bytes}")
+
+
+def _labels_bytes(tasks: Iterable[TaskEntry]) -> int:
+    return sum(len(name) + len(value) for task in tasks for name, value in task.summary.labels.items())
+
+
 ACCESS: tuple[type[ClusterInvariant], ...] = (
     TasksRunAsGranted,
     TeamsSeeOnlyTheirOwn,
     OrdersAreAuthorizedAndAudited,
     SecretsStaySecret,
+    TeamsMemoryIsBounded,
 )

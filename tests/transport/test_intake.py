@@ -111,3 +111,18 @@ def test_the_greediest_is_the_node_of_which_most_waits() -> None:
     assert account.greediest() == "peer:2"
     assert intake.greediest() is account
     assert Counter(found.name for found in intake.turns) == {"bob": 1, "carol": 1}
+
+
+def test_a_paused_account_keeps_its_messages_and_gets_no_turn() -> None:
+    intake = Intake()
+    intake.add("@lab", parcel("peer:a", 0, 1))
+    for name in ("@lab", "@web"):
+        intake.pause(name)
+    intake.add("@lab", parcel("peer:a", 1, 1))
+    intake.add("@web", parcel("peer:b", 2, 1))
+    assert (list(intake.turns), intake.messages, intake.greediest_client().name) == ([], 3, "@lab")
+
+    assert intake.drop("@web", Node("peer:b")) == 1
+    for name in ("@lab", "@web"):
+        intake.resume(name)
+    assert ([intake.take()[0].node for _ in range(2)], list(intake.turns)) == (["peer:a", "peer:a"], [])

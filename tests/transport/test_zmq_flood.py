@@ -71,6 +71,23 @@ def test_a_frame_of_too_many_messages_ends_the_link_and_says_why(world: ZmqWorld
     assert other.lost == []
 
 
+def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
+    world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    master, flooder, other = world.listening(keys), world.end(bob), world.end(keys)
+    master.transport.team_of = lambda principal: "@lab" if principal == "bob" else ""
+    connected(world, flooder, master)
+    master.transport.charge(flooder.node, Principal("bob"), 10**12)
+    monkeypatch.setattr(master.transport, "charge", Mock())
+    flooder.send(address(master.node, "master"), Ping(Term(0)))
+    world.run_until(lambda: master.transport.waiting_messages == 1)
+    connected(world, other, master)
+    assert (len(master.delivered), master.transport.crowded) == (2, False)
+
+    master.transport._resume("@lab")
+    world.run_until(lambda: len(master.delivered) == 3)
+
+
 def test_long_unreadable_frames_are_read_one_at_a_time(
     world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,4 +1,4 @@
-"""Admission control: limits on the subscriptions and the unprocessed calls of each principal.
+"""Admission control: limits on the subscriptions and the unprocessed calls of each principal and its team.
 
 All HTTP frameworks share the gateway's link to the leader, which closes a link that sends too much. The gateway
 therefore stops a flooding principal itself. It learns that calls were processed by sending a WhoLeads after them.
@@ -7,7 +7,7 @@ therefore stops a flooding principal itself. It learns that calls were processed
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.protocol.ids import Address, OperationId, Principal
@@ -27,10 +27,12 @@ PROBE_TIMEOUT_US = SECOND_US
 
 
 class Admission:
-    """A part of the gateway. `leader` returns the leader's address, or an empty one."""
+    """A part of the gateway. `leader` returns the leader's address, or an empty one. `teammates` returns the
+    principals that share a principal's limits, including itself."""
 
-    def __init__(self, leader: Callable[[], Address]) -> None:
+    def __init__(self, leader: Callable[[], Address], teammates: Callable[[str], Sequence[Principal]]) -> None:
         self._leader = leader
+        self._teammates = teammates
         self.subscribers: dict[Address, Principal] = {}
         """The authenticated principal of each subscription's actor."""
         self._subscriptions: Counter[Principal] = Counter()
@@ -42,7 +44,7 @@ class Admission:
 
     def subscribe(self, mailbox: Address, principal: Principal) -> None:
         """Count a new subscription. Raises CallError (503) at the limit."""
-        if self._subscriptions[principal] >= MAX_SUBSCRIPTIONS:
+        if sum(self._subscriptions[one] for one in self._teammates(principal)) >= MAX_SUBSCRIPTIONS:
             raise CallError(503, f"Principal '{principal}' has {MAX_SUBSCRIPTIONS} subscriptions; close one first")
         self._subscriptions[principal] += 1
         self.subscribers[mailbox] = principal
@@ -54,9 +56,10 @@ class Admission:
 
     def charge(self, ctx: Context, request: HttpRequest) -> None:
         """Count a call that is about to be forwarded. Raises CallError (503) at the limit."""
-        size = self._backlog_bytes[request.principal] + len(request.body) + CALL_COST_BYTES
+        cost_bytes = len(request.body) + CALL_COST_BYTES
+        size = cost_bytes + sum(self._backlog_bytes[one] for one in self._teammates(request.principal))
         if size <= MAX_BACKLOG_BYTES:
-            self._backlog_bytes[request.principal] = size
+            self._backlog_bytes[request.principal] += cost_bytes
         if size > PROBE_ABOVE_BYTES and ctx.now_us >= self._next_probe_us and self._leader():
             if not self._probed_bytes:
                 self._probes += 1

@@ -44,7 +44,16 @@ _UNNAMED = {
     "taken": "nothing is free",
     "reserved": "what is free is reserved for other roles",
     "claimed": "what is free is kept for another waiting task",
+    "quota": "a quota leaves too little of it",
 }
+"""Reason -> its text for a viewer that does not see all teams."""
+_NAMES_NOBODY = frozenset(
+    {"constraint", "demand", "filtered", "gang", "hoarding", "inactive-agent", "inactive-framework", "priority"}
+    | {"share", "suppressed", "too-small"}
+)
+"""The reasons whose texts are about the framework itself. The text of any other reason is hidden."""
+_OWN_QUOTA = ("role '", "the cluster has only ")
+"""The beginnings of the texts of the reason `quota` that name only the framework's role or its parents."""
 
 
 def _numbered(rows: Iterable[Row], after: int) -> Iterator[Candidate]:
@@ -226,8 +235,11 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
 def _without_names(refusal: Refusal) -> Refusal:
     """The refusal without other teams' frameworks, roles, guarantees and volumes, which the allocator's texts name."""
     kind, is_kept, _ = refusal.text.partition(KEPT_FOR)
-    text = f"{kind}{KEPT_FOR} other roles" if is_kept else _UNNAMED.get(refusal.reason, refusal.text)
-    return replace(refusal, text=text)
+    if refusal.reason == "quota" and is_kept:
+        return replace(refusal, text=f"{kind}{KEPT_FOR} other roles")
+    if refusal.reason in _NAMES_NOBODY or (refusal.reason == "quota" and refusal.text.startswith(_OWN_QUOTA)):
+        return refusal
+    return replace(refusal, text=_UNNAMED.get(refusal.reason, "it is not offered now; the right 'view' shows why"))
 
 
 def _obstacle(view: View, framework: FrameworkEntry, agent: AgentEntry, refusal: Refusal) -> Row:

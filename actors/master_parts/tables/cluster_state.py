@@ -17,6 +17,7 @@ from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.policy import policy_of
 from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.tables.team_memory import TeamMemory
 from mesos_actor.actors.master_parts.tables.unreachable_tasks import UnreachableTasks
 from mesos_actor.actors.problems.suspects import Suspect
 from mesos_actor.actors.settings import MasterSettings
@@ -76,6 +77,7 @@ class ClusterState:
         self.not_reregistered: dict[AgentId, None] = {}
         self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
         self.access = Access()
+        self.memory = TeamMemory(self)
         self.audit = AuditLog()
         self.secrets = SecretStore(tuple)
         self.weights: dict[Role, int] = {}
@@ -335,7 +337,8 @@ class ClusterState:
         return True, is_next
 
     def _keep_waiting(self, task: TaskEntry, status: Status, now_us: int) -> bool:
-        """Cache an update until it is acknowledged. False if its predecessor was lost: the agent resends both."""
+        """Cache an update until it is acknowledged. False if its predecessor was lost or its team has no room for it:
+        the agent sends it again."""
         waiting, update_id, after = task.waiting, status.update_id, status.after_update_id
         if task.acknowledged and self.is_acknowledged(task, update_id):
             return False
@@ -344,6 +347,8 @@ class ClusterState:
             if known.update_id == update_id:
                 return True
             is_next = is_next or known.update_id == after
+        if self.access.enforced and update_id and is_next and not self.memory.take_update_room(task, status, now_us):
+            return False
         if task.reported and _covers(task.reported, update_id):
             complete(task.history, now_us, status.state, status.reason, status.message)
         else:
@@ -411,6 +416,8 @@ class ClusterState:
         if len(ring) == ring.maxlen:
             self.changes.note(ring[0].number if ring else task.number)
         ring.append(task)
+        if self.access.enforced:
+            self.memory.add_past(framework, task)
 
     def resize_rings(self) -> None:
         """Apply changed limits on the ended frameworks and tasks that are remembered. The oldest are forgotten."""

@@ -138,3 +138,17 @@ def test_a_wrong_name_or_cursor_is_refused(db: sqlite3.Connection, fields: dict[
 
     with pytest.raises(InvalidInput):
         read(db, "usage", **fields)
+
+
+@pytest.mark.parametrize("flood", ["tasks", "frameworks"])
+def test_a_full_store_gives_up_the_rows_of_the_team_that_has_most(db: sqlite3.Connection, flood: str) -> None:
+    store, long = HistoryStore(db, "s", 0), "x" * 900
+    store.merge([HistoryRows(tuple(task(number, role="ads") for number in range(300)))])
+    tasks = tuple(task(-1 - number, day=2, role=f"lab/{number}", message=long) for number in range(250))
+    frameworks = tuple(FrameworkHistory(f"f{n}", role=f"lab lab/{n}", outcome=long, ended_us=1) for n in range(250))
+    store.merge([HistoryRows(tasks) if flood == "tasks" else HistoryRows(frameworks=frameworks)])
+    max_bytes = store.size_bytes * 2 // 3
+    while store.prune(0, max_bytes):
+        pass
+
+    assert (len(read(db, "tasks", match={"role": "ads"})), store.size_bytes <= max_bytes) == (300, True)

@@ -1,0 +1,108 @@
+"""Measures what one team's largest requests and launches cost another team and the leader's memory.
+
+    python benchmarks/team_attacks.py [ATTACK ...] [--seconds 10]
+
+As `attacks.py`, with one master and an enforced access table. The attacking team has four keys, and sends over two
+connections of each. `hoard` launches real tasks of custom executors with the largest labels and data, and acknowledges
+nothing; the master's memory must level off near `max_memory_bytes_per_team` (256 MiB).
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import itertools
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+
+import attacks
+from costly_clients import PAUSE_S, Speaker
+from local_cluster import local_cluster, memory_mib, quiet
+
+from mesos_actor.protocol.ids import ExecutorId, FrameworkId, OfferId, Role, TaskId
+from mesos_actor.protocol.messages.scheduler import Accept, Offers, Subscribed, Suppress
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Filters, Launch, Task
+from mesos_actor.protocol.resources.bundle import Resources
+
+KEYS = ("eve0", "eve1", "eve2", "eve3")
+ROLES = (Role("lab"),)
+SMALL = Resources.of(cpus="0.001")
+Attack = Callable[[str, str], None]
+
+
+def _launches(count: int, variables: int) -> Attack:
+    command = Command(("true",), env={f"v{number}": "" for number in range(variables)})
+    tasks = tuple(Task(TaskId(f"t{number}"), SMALL, command) for number in range(count))
+
+    def attack(where: str, key_dir: str) -> None:
+        speaker = Speaker(where, key_dir)
+        speaker.subscribe(ROLES)
+        framework = next(one.framework_id for one in speaker.hear(60) if isinstance(one, Subscribed))
+        speaker.say(Suppress(framework))  # unanswered offers are another attack
+        while True:
+            speaker.say(Accept(framework, (OfferId("none"),), (Launch(tasks),)))
+            for _ in speaker.hear(PAUSE_S):
+                pass
+
+    return attack
+
+
+def hoard(where: str, key_dir: str) -> None:
+    """Launch tasks with the most labels for executors that never register."""
+    speaker, framework, numbers = Speaker(where, key_dir), FrameworkId(""), itertools.count()
+    speaker.subscribe(ROLES)
+    size, labels = Resources.of(cpus="0.01", mem=32), {f"{number:04}": "x" * 12 for number in range(1_000)}
+    executor = ExecutorInfo(ExecutorId("e"), Command(("sleep", "99")), size, data=bytes(10_000))
+    while True:
+        for message in speaker.hear(1):
+            if isinstance(message, Subscribed):
+                framework = message.framework_id
+            for offer in message.offers if isinstance(message, Offers) else ():
+                names = (TaskId(f"t{next(numbers)}") for _ in range(50))
+                tasks = tuple(Task(name, SMALL, executor=executor, labels=labels) for name in names)
+                speaker.say(Accept(framework, (offer.offer_id,), (Launch(tasks),), Filters(0)))
+
+
+def _with_all_keys(attack: Attack) -> Callable[[attacks.Scene], None]:
+    def run(scene: attacks.Scene) -> None:
+        where = scene.leader
+        for name in KEYS * 2:
+            threading.Thread(target=attack, args=(where, scene.key_dir.replace(KEYS[0], name))).start()
+        threading.Event().wait()
+
+    return run
+
+
+ATTACKS = {"many-tasks": _launches(10_000, 0), "large-tasks": _launches(4, 200_000), "hoard": hoard}
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="What a team notices of another's attack on the leader.")
+    parser.add_argument("attacks", nargs="*", metavar="ATTACK", help=f"of {', '.join(ATTACKS)} (default: all)")
+    parser.add_argument("--seconds", type=float, default=10.0, help="for each measurement (default 10)")
+    options = parser.parse_args()
+    if unknown := set(options.attacks) - set(ATTACKS):
+        parser.error(f"{', '.join(sorted(unknown))}: no such attack; give some of {', '.join(ATTACKS)}")
+    attacks.ATTACKS |= {name: _with_all_keys(attack) for name, attack in ATTACKS.items()}
+    print(quiet())
+    with local_cluster() as cluster:
+        cluster.add_agent("agent", "cpus:16;mem:8192;disk:4096")
+        alice, eve, *_ = (attacks.client_key(cluster, name) for name in ("alice", *KEYS))
+        for team, members, roles in (("@ads", "alice", "ads,*"), ("@lab", ",".join(KEYS), "lab")):
+            rule = (team, "--members", members, "--roles", roles, "--users", ":agent")
+            where = ("--masters", cluster.masters, "--key-dir", cluster.key_dir)
+            command = (sys.executable, "-m", "mesos_actor", "access", "set", *rule, *where)
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        alone = asyncio.run(attacks.measure(cluster, alice, min(3, options.seconds)))
+        attacks.tell("alone", alone)
+        print(f"    memory of a master {memory_mib(cluster.pids['master'], 'Rss'):.0f} MiB", flush=True)
+        scene = attacks.Scene(cluster.masters, eve)
+        names = options.attacks or ATTACKS
+        calm = [attacks.attacked(cluster, name, scene, alice, options.seconds, alone) for name in names]
+    return 0 if all(calm) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

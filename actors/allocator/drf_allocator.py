@@ -153,6 +153,8 @@ class DrfAllocator:
         self._state.open.pop(pool, None)
         self._state.dirty.pop(pool, None)
         self._state.claims.pop(pool, None)
+        if self._state.filled is not None:
+            self._state.filled.forget(pool)
         if self._state.book is not None:
             self._state.book.set_idle(agent, ())
             self._state.all_dirty = True  # its tasks no longer count towards limits

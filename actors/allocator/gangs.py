@@ -33,11 +33,15 @@ def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> lis
         if (part := _part(state, client, wanted, pool, missing)) is not None:
             parts.append(part)
             _charge(state, client, part[1], 1)
+            if state.filled is not None:
+                state.filled.planned += state.filled.would_fill(client.top_role, pool, part[1])
             missing = [count - placed for count, placed in zip(missing, part[2], strict=True)]
             if not any(missing):
                 break
     for _, bundle, _ in parts:
         _charge(state, client, bundle, -1)
+    if state.filled is not None:
+        state.filled.planned = 0
     return [] if any(missing) else parts
 
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 from operator import add
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool
+from mesos_actor.actors.allocator.filled_hosts import FilledHosts
 from mesos_actor.actors.allocator.interface import Refusal
 from mesos_actor.actors.allocator.nodes import FrameworkState, Group, RoleMember, RoleNode
 from mesos_actor.actors.allocator.quota_book import QuotaBook
-from mesos_actor.actors.allocator.quota_rules import idle_charges, quota_text
+from mesos_actor.actors.allocator.quota_rules import idle_charges, quota_text, within_quota
 from mesos_actor.actors.allocator.role_tree import RoleTree
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.allocator.suitability import Suitability
@@ -76,6 +77,9 @@ def _why(
         return "too-small", f"{bundle[0]} holds no task that it still asks for"
     obstacle = state.offer_for(client, pool)
     if obstacle == "quota" and state.book is not None and client.account is not None:
+        allowed = within_quota(client.account, bundle, state.kinds)
+        if state.filled is not None and allowed is not None and state.is_useful(client, allowed[1]):
+            return "quota", state.filled.text(client.top_role)
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()
         return "quota", quota_text(state.book, client.account, wanted)
     if obstacle == "claimed":
@@ -128,6 +132,11 @@ def check(state: AllocatorState) -> None:
     _check_roles(state.tree, zero)
     if state.book is not None:
         _check_book(state, state.book)
+    if state.book is not None and state.filled is not None:
+        fresh = FilledHosts(state.book, state.default_limit.roles, state.kinds)
+        for pool in state.agents.values():
+            fresh.count(pool)
+        assert (fresh.of_team, fresh.hosts.keys()) == (state.filled.of_team, state.filled.hosts.keys())
 
 
 def _check_book(state: AllocatorState, book: QuotaBook) -> None:

@@ -60,7 +60,7 @@ def _run(
     first = state.tree.first
     owed, first_owed = ([], first) if this.owed is None else (this.owed.order, this.owed.first)
     move, still_open = state.tree.move, state.open
-    has_rules = bool(state.offer_limit.is_set or this.ranks or state.claims)
+    has_rules = bool(state.offer_limit.is_set or this.ranks or state.claims or state.filled)
     for pool in candidates:
         client = first_owed() if owed else first()
         if client is None:

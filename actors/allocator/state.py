@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
 from mesos_actor.actors.allocator.claims import Claim, trimmed
+from mesos_actor.actors.allocator.filled_hosts import FilledHosts
 from mesos_actor.actors.allocator.filters import FilterBook
 from mesos_actor.actors.allocator.idle_offers import IdleOffers
 from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
@@ -55,6 +56,8 @@ class AllocatorState:
         self.default_limit = NO_DEFAULT_LIMIT
         self.book: QuotaBook | None = None
         """None while no role has a quota or the default limit."""
+        self.filled: FilledHosts | None = None
+        """None while no role has the default limit."""
         self.claims: dict[AgentPool, Claim] = {}
         self.borrowers: dict[FrameworkId, None] = {}
         """The known frameworks that take revocable resources."""
@@ -144,6 +147,8 @@ class AllocatorState:
                 return "claimed"
         if client.account is not None and self.book is not None:
             cut = within_quota(client.account, bundle, self.kinds)
+            if self.filled is not None and cut is not None:
+                cut = self.filled.cut(client.top_role, pool, cut)
             if cut is not bundle:
                 self.book.is_holding_back = True
                 if cut is None or not self.is_useful(client, cut[1]):
@@ -216,6 +221,8 @@ class AllocatorState:
             self.open.pop(pool, None)
         if self.book is not None:
             self.count_idle(pool)
+            if self.filled is not None:
+                self.filled.count(pool)
             self.all_dirty |= self.book.is_holding_back  # what was returned here may be offered on any agent
 
     def count_idle(self, pool: AgentPool) -> None:
@@ -227,6 +234,8 @@ class AllocatorState:
         """Count all consumption again, after the quotas or the kinds have changed."""
         is_needed = self.quotas or self.default_limit.roles
         self.book = book = QuotaBook(self.quotas, self.kinds, is_paused, self.default_limit) if is_needed else None
+        teams = self.default_limit.roles
+        self.filled = FilledHosts(book, teams, self.kinds) if book is not None and teams else None
         for client in self.tree.clients():
             client.account = None if book is None else book.account_of(client.role)
             if client.account is not None:
@@ -236,6 +245,8 @@ class AllocatorState:
             book.set_default_limits(self.totals)
             for pool in self.agents.values():
                 self.count_idle(pool)
+                if self.filled is not None:
+                    self.filled.count(pool)
         self.all_dirty = True
 
     def resize(self, pool: AgentPool, total: Resources, attributes: Attributes) -> None:
@@ -296,6 +307,8 @@ class AllocatorState:
         resources, vector = bundle
         book, account = self.book, client.account
         pool.take(client, resources, vector)
+        if self.filled is not None:
+            self.filled.count(pool)
         if book is None or account is None or pool.is_plain or (roles := resources.roles()) == {"*"}:
             self.tree.charge(client, vector, 1)
         elif roles == {client.role} and book.hand_over(pool.agent_id, account, vector):

@@ -116,6 +116,37 @@ class QuotasHold(_OffersInvariant):
         return free
 
 
+class NoTeamFillsEveryHost(_OffersInvariant):
+    """No offer gives a team without a quota more than the default limit's share of the cpus, memory or disk of one more
+    host, if it has that on the same share of the hosts already, or on all others."""
+
+    name = "no-team-fills-every-host"
+
+    def judge(self, master: Master, new: list[Outstanding]) -> None:
+        cluster = master.cluster
+        if cluster.access.team_count < 2 or (permille := cluster.settings.default_limit_permille) == 1_000:
+            return
+        teams = {lineage(one.offer.role)[0] for one in new} & cluster.access.top_roles
+        for team in sorted(teams - {lineage(role)[0] for role in cluster.quotas}):
+            filled, count = self._filled(master, team, ()), len(cluster.agents)
+            most = max(1, min(count - 1, -(-count * permille // 1_000)))
+            if filled > most and filled > self._filled(master, team, {one.offer.offer_id for one in new}):
+                self.fail(f"offers let '{team}' fill {filled} of {count} hosts")
+
+    def _filled(self, master: Master, team: str, ignored: Collection[str]) -> int:
+        """How many hosts the team fills, without the offers `ignored`."""
+        offers = [one.offer for one in master.offers.all() if one.offer.offer_id not in ignored]
+        count, permille = 0, master.cluster.settings.default_limit_permille
+        for agent in master.cluster.agents.values():
+            held = [(role, used) for (_, role), used in agent.used.items()]
+            held += [(offer.role, offer.resources) for offer in offers if offer.agent_id == agent.agent_id]
+            own = total(some for role, some in held if lineage(role)[0] == team).unreserved().scalars()
+            whole = agent.total.unreserved().scalars()
+            is_over = (own.get(name, 0) * 1_000 > whole.get(name, 0) * permille for name in ("cpus", "mem", "disk"))
+            count += "cpus" in whole and any(is_over)
+        return count
+
+
 class PreemptionIsJustified(ClusterInvariant):
     """A task is preempted only while its own team has demand of a higher priority, or while another role with a
     guarantee has demand and the task's role is above its own guarantee. A victim has neither claim on its preemptor."""
@@ -310,6 +341,7 @@ class LentResourcesReturn(ClusterInvariant):
 
 SHARING: tuple[type[ClusterInvariant], ...] = (
     QuotasHold,
+    NoTeamFillsEveryHost,
     PreemptionIsJustified,
     GangsAreWhole,
     GangsKnowTheirPeers,

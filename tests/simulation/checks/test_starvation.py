@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.allocator.filled_hosts import FilledHosts
 from mesos_actor.actors.allocator.idle_offers import IdleOffers
 from mesos_actor.actors.allocator.policy import policy_of
 from mesos_actor.actors.allocator.quota_book import QuotaBook
@@ -252,6 +253,26 @@ def a_team_leaves_room_for_others() -> None:
     assert held() == 12  # one team has no default limit
 
 
+def complementary_shapes_leave_a_host(agents: int = 4, **group: Any) -> None:
+    sim = among_teams(agents)
+    by_cpus = submit(sim, agents // 2, 999, "lab/a", by="eve", cpus=4, mem=32)
+    sim.until(lambda: running(by_cpus) == agents // 2)
+    by_mem = submit(sim, agents // 2, 999, "lab/b", by="mallory", cpus=0.1, mem=992, **group)
+    sim.run(2)
+    assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann", cpus=4, mem=1024), 1) == "finished"
+    assert running(by_mem) == (0 if group else agents // 2 - 1)
+    if not group:
+        refusals = sim.leader.allocator.explain(by_mem.framework_id, sim.world.schedule.now_us)
+        assert any(f"75% of the cpus, mem or disk of {agents - 1} of {agents} hosts" in one.text for one in refusals)
+    set_quotas(sim, quota("lab", limits="mem:9999"))
+    sim.until(lambda: running(by_mem) == agents // 2, 10)
+
+
+@pytest.mark.parametrize(("agents", "group"), [(2, {}), (4, {"gang": True})])
+def test_complementary_shapes_leave_a_host(agents: int, group: dict[str, Any]) -> None:
+    complementary_shapes_leave_a_host(agents, **group)
+
+
 def test_a_new_leader_applies_the_default_limit() -> None:
     sim = among_teams(1)
     sim.masters[0].crash()
@@ -282,6 +303,7 @@ PLANTED: dict[str, tuple[Callable[[], None], object, str, object]] = {
         lambda s, ctx, c, o, _: _BEGIN_HOLD(s, ctx, c, o, []),
     ),
     "idle-offers-are-bounded": (idle_offers_cost_little, IdleOffers, "charge", lambda *_: None),
+    "no-team-fills-every-host": (complementary_shapes_leave_a_host, FilledHosts, "would_fill", lambda *_: False),
     "quotas-hold: .* default": (a_team_leaves_room_for_others, QuotaBook, "set_default_limits", lambda *_: None),
 }
 

@@ -24,6 +24,8 @@ WAITING_BOUND_US = 60_000_000
 """Maximum time that resources available to a framework may go without being offered to it."""
 SILENCE_BOUND_US = 8_000_000
 """Maximum age of an unanswered offer that another framework waits for: the default `offer_patience_ms` plus slack."""
+NOTICE_US = 2_000_000
+"""The leader's time to notice a new wait, as after a revive: the default `allocation_interval_ms` plus slack."""
 STOOD_STILL_US = 2_000_000
 """If the leader's check of its agents is this late, it was paused or there was no leader."""
 VAIN_BOUND_US = 100_000_000
@@ -169,6 +171,8 @@ class SilenceStarvesNobody(ClusterInvariant):
         self._offered_us: dict[OfferId, int] = {}
         #: framework -> since when it has been without an offer
         self._without_us: dict[FrameworkId, int] = {}
+        #: (offer, framework) -> since when the framework would take the offer's resources
+        self._wanted_us: dict[tuple[OfferId, FrameworkId], int] = {}
 
     def look(self, event: Event) -> None:
         if event.time_us < self._next_us or not self.sim.is_master(event.host) or not (master := self.sim.leading()):
@@ -186,13 +190,16 @@ class SilenceStarvesNobody(ClusterInvariant):
             and not master.offers.of_framework(framework_id)
             and master.led.offers.backoff.may_have(framework_id, framework.info.principal)  # else it was silent itself
         }
+        before_us, self._wanted_us = self._wanted_us, {}
         for offer_id, since_us in self._offered_us.items():
-            late = master.offers.get(offer_id) if now_us - since_us > SILENCE_BOUND_US else None
+            late = master.offers.get(offer_id) if now_us - since_us > SILENCE_BOUND_US - NOTICE_US else None
             claimants = getattr(master.allocator, "claimants", None)
             if late is None or claimants is None:
                 continue
             for framework_id in claimants(late.offer.agent_id, late.offer.resources):
-                if now_us - self._without_us.get(framework_id, now_us) > SILENCE_BOUND_US:
+                wanted_us = self._wanted_us[offer_id, framework_id] = before_us.get((offer_id, framework_id), now_us)
+                waits_us = now_us - max(since_us, self._without_us.get(framework_id, now_us))
+                if waits_us > SILENCE_BOUND_US and now_us - wanted_us >= NOTICE_US:
                     held = f"{late.framework_id} has had for {(now_us - since_us) / SECOND_US:g} s"
                     self.fail(f"{framework_id} waits for {offer_id}, which {held}")
 

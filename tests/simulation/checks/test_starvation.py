@@ -229,6 +229,29 @@ def test_a_slow_framework_that_uses_its_offers_keeps_its_share() -> None:
     assert sum(status.state is TaskState.FINISHED for status in slow.statuses) >= 4
 
 
+@pytest.mark.parametrize("seconds", [10.1, 10.4, 10.7])
+def test_a_framework_that_revives_gets_an_old_unanswered_offer_with_the_next_batch(seconds: float) -> None:
+    class Sleeper(Framework):
+        offer_count = 0
+
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            self.offer_count += 1
+            self.decline(offers, 99)
+            self.set_timer("revive", seconds)
+
+        def on_timer(self, name: str) -> None:
+            self.revive()
+
+    sim = cluster(agents=0)
+    sim.run(0.5)
+    sleeper = Sleeper()
+    sim.add_agent("cpus:4;mem:1024")
+    sim.add_framework(lambda: sleeper)
+    sim.until(lambda: sleeper.offer_count == 1)
+    sim.add_framework(lambda: Dawdler(99, "decline"))
+    sim.until(lambda: sleeper.offer_count == 2, seconds + 1.5)
+
+
 # -- the default limit
 
 

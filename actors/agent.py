@@ -35,6 +35,7 @@ from mesos_actor.actors.composition import Composition, timer
 from mesos_actor.actors.conditions import Conditions
 from mesos_actor.actors.live_settings import apply_settings
 from mesos_actor.actors.reservations.agent_resources import RESOURCES_KEY, AgentResources
+from mesos_actor.actors.reservations.volume_sizes import VolumeSizes
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.actors.sharing.oversubscription import Oversubscription
 from mesos_actor.protocol.ids import Address, Node, address
@@ -90,6 +91,7 @@ PARTS = (
     AgentAccess,
     Oversubscription,
     AgentResources,
+    VolumeSizes,
     Accountant,
 )
 """Classes of the parts that handle messages beside the agent itself."""
@@ -106,7 +108,8 @@ class Agent(Actor):
         self.registration = Registration(settings, self.streams, self._introduction, self._left_behind)
         self.reports = StatusUpdates(settings, self.registration, self.streams, self.workload)
         self.conditions = Conditions(self._tell_conditions)
-        self.resources = AgentResources(settings, self.registration, self.workload, self.conditions)
+        sizes = VolumeSizes(settings, self.workload, self._tell_conditions)
+        self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes)
         self.executors = Executors(settings, self.registration, self.reports, self.workload, self.resources)
         self.queues = TaskQueues(self.registration, self.reports, self.workload, self.conditions)
         self.tasks = Tasks(
@@ -134,6 +137,7 @@ class Agent(Actor):
                 self.queues,
                 self.access,
                 self.resources,
+                sizes,
                 self.accountant,
                 self.lending,
                 *self.more_parts(),
@@ -316,6 +320,7 @@ class Agent(Actor):
             self.reports.unasked,
             digest,
             self.workload.revocable,
+            self.resources.sizes.report(),
         )
 
     def _tell_conditions(self, ctx: Context) -> None:

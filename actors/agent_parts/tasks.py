@@ -404,6 +404,7 @@ class Tasks:
         if entry is None:
             ctx.send(CONTAINERIZER, ForgetContainer(message.container_id))
             return
+        self._resources.sizes.on_ended(ctx, message.container_id)  # it may have fetched into a volume
         self._workload.counters.container_launch_errors += 1
         self._workload.counters.task_fetches_failed += message.reason in ("fetch", "fetch-full")
         if isinstance(entry, Executor):
@@ -416,6 +417,8 @@ class Tasks:
         """The container has exited. Its exit status is either known or permanently lost."""
         for listener in self.exit_listeners:
             listener(ctx, message)
+        if self._resources.volumes:
+            self._resources.sizes.on_ended(ctx, message.container_id)
         entry = self._workload.containers.get(message.container_id)
         if entry is None:
             ctx.send(CONTAINERIZER, ForgetContainer(message.container_id))

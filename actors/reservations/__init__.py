@@ -2,6 +2,6 @@
 
 The arithmetic is in protocol/resources/operations.py. `master_operations` applies an operation at once to the agent's
 `ledger`, and sends it to the agent. `agent_resources` checkpoints it, keeps the volumes' directories and binds them
-into containers. `listings` has the queries, `plans` and `selection` build operations for the CLI and for
-services, and `service_volumes` returns a service's copies to their volumes.
+into containers, and `volume_sizes` enforces their sizes. `listings` has the queries, `plans` and `selection` build
+operations for the CLI and for services, and `service_volumes` returns a service's copies to their volumes.
 """

@@ -17,10 +17,11 @@ from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, W
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.conditions import Conditions
 from mesos_actor.actors.reservations.ledger import remembered
+from mesos_actor.actors.reservations.volume_sizes import VOLUMES, VolumeSizes
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, ContainerId, local
-from mesos_actor.protocol.messages.containers import KillContainer, LaunchContainer
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.operations import (
     AcknowledgeOperation,
     ApplyOperations,
@@ -33,12 +34,11 @@ from mesos_actor.protocol.messages.operations import (
     VolumeTended,
 )
 from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.resources.bundle import MIB, Resource, Resources
+from mesos_actor.protocol.resources.bundle import Resource
 from mesos_actor.protocol.resources.operations import apply, as_declared, checkpointed
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.mounts import mounts_of
 
-VOLUMES = local("volumes")
 RESOURCES_KEY = "resources"
 RETRY_US = 10 * SECOND_US
 """Interval at which a directory that could not be created or deleted is tried again."""
@@ -52,8 +52,14 @@ class AgentResources:
     """The agent's `total`: its declared resources after all operations."""
 
     def __init__(
-        self, settings: AgentSettings, registration: Registration, workload: Workload, conditions: Conditions
+        self,
+        settings: AgentSettings,
+        registration: Registration,
+        workload: Workload,
+        conditions: Conditions,
+        sizes: VolumeSizes,
     ) -> None:
+        self.sizes = sizes
         self._settings = settings
         self._registration = registration
         self._workload = workload
@@ -67,7 +73,10 @@ class AgentResources:
         if isinstance(record, ResourcesRecord):
             self._adopt(ctx, record)
             self.tend(ctx)
-            self._measure_later(ctx)
+            self.sizes.follow(ctx, self._by_directory(), is_restart=True)
+
+    def _by_directory(self) -> dict[VolumeDirectory, Resource]:
+        return {one: self.volumes[one.role, one.volume_id] for one in self.record.directories}
 
     def state(self) -> ResourceState | None:
         """What the agent reports when it registers; None before its first operation."""
@@ -103,12 +112,10 @@ class AgentResources:
             ctx.warn("operation_not_applied", text=str(error))
             self._registration.seek(ctx, at_once=True)
             return
-        had_volumes = bool(self.volumes)
         ctx.persist(RESOURCES_KEY, record)
         self._adopt(ctx, record)
         self.tend(ctx)
-        if not had_volumes:
-            self._measure_later(ctx)
+        self.sizes.follow(ctx, self._by_directory())
         ctx.send(sender, OperationUpdate(replace(message.status, state="FINISHED")))
 
     def _applied(self, message: ApplyOperations) -> ResourcesRecord:
@@ -159,7 +166,10 @@ class AgentResources:
     def on_tended(self, ctx: Context, _sender: Address, message: VolumeTended) -> None:
         action, directory, record = message.request.action, message.request.directory, self.record
         if action == "measure":
-            self._enforce_size(ctx, directory, message.used_bytes)
+            self.sizes.on_measured(ctx, message)
+        elif action == "limit":
+            if message.error:
+                ctx.warn("volume_not_limited", volume=directory.volume_id, text=message.error)
         elif message.error:
             self._conditions.report(ctx, "volumes", f"cannot {action} '{directory.volume_id}': {message.error}")
         elif directory in (waiting := getattr(record, f"to_{action}")):
@@ -167,37 +177,14 @@ class AgentResources:
             if not (self.record.to_create or self.record.to_delete):
                 self._conditions.clear(ctx, "volumes")
 
-    def _measure_later(self, ctx: Context) -> None:
-        if self.volumes and self._settings.isolation != "process":
-            ctx.set_timer("measure-volumes", self._settings.disk_watch_interval_ms * 1_000)
-
-    @timer("measure-volumes")
-    def measure(self, ctx: Context, _rest: str) -> None:
-        written = {key for _, key, read_only in self._uses() if not read_only}
-        for directory in self.record.directories:
-            if (directory.role, directory.volume_id) in written:
-                ctx.send(VOLUMES, TendVolume("measure", directory))
-        self._measure_later(ctx)
-
-    def _enforce_size(self, ctx: Context, directory: VolumeDirectory, used_bytes: int) -> None:
-        """Kill the writers of a volume that holds more than its size. (Mesos: the isolator disk/du)"""
-        key = (directory.role, directory.volume_id)
-        if directory not in self.record.directories:
-            return
-        size_bytes = Resources((self.volumes[key],)).disk_bytes()
-        text = f"Volume '{key[1]}' holds {-(-used_bytes // MIB)} MB, and its size is {size_bytes // MIB} MB; grow it"
-        for container_id, used, read_only in self._uses() if used_bytes > size_bytes else ():
-            if used == key and not read_only:
-                ctx.send(local("containerizer"), KillContainer(container_id, 0, "disk", text))
-
     # -- containers
 
-    def _uses(self) -> Iterator[tuple[ContainerId, Key, bool]]:
-        """Each container with each of its volumes, and whether it only reads that."""
-        for container_id, entry in self._workload.containers.items():
+    def _uses(self) -> Iterator[Key]:
+        """The volumes of all containers."""
+        for entry in self._workload.containers.values():
             owner = entry.info if isinstance(entry, Executor) else entry.task
             for mount in mounts_of(owner.command, owner.resources) if owner.command is not None else ():
-                yield container_id, (mount.role, mount.volume_id), mount.read_only
+                yield mount.role, mount.volume_id
 
     def refusal(self, task: Task, version: str, framework: HostedFramework) -> str | None:
         """Why a task that was launched on `version` of the resources cannot start now. The master offers a volume again
@@ -211,9 +198,9 @@ class AgentResources:
             key = (mount.role, mount.volume_id)
             if key not in self.volumes:
                 return OUTDATED
-            if not self.volumes[key].is_shared and any(used == key for _, used, _ in self._uses()):
+            if not self.volumes[key].is_shared and key in self._uses():
                 return f"Volume '{mount.volume_id}' is still in use by a task that is being killed"
-        return None
+        return self.sizes.admit(owner)
 
     def bind(self, launch: LaunchContainer) -> LaunchContainer:
         """Add the directories of the launch's volumes. Their sizes do not count for its sandbox."""

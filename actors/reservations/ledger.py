@@ -20,7 +20,7 @@ class Pending(msgspec.Struct):
 class Ledger:
     """`total` and `version` already include the `pending` operations. An agent without operations has no ledger."""
 
-    __slots__ = ("count", "finished", "pending", "reset_at", "shared", "total", "version")
+    __slots__ = ("count", "finished", "pending", "reset_at", "shared", "total", "used_bytes", "version")
 
     def __init__(self, total: Resources, version: str = "") -> None:
         self.set(total, version)
@@ -32,6 +32,8 @@ class Ledger:
         self.reset_at = 0
         #: the newest `ResourceState.count` that the agent has confirmed
         self.count = 0
+        #: (role, id) of a volume -> its use, as in `Pong.volumes`
+        self.used_bytes: dict[tuple[str, str], int] = {}
 
     def set(self, total: Resources, version: str) -> None:
         self.total, self.version = total, version

@@ -226,6 +226,8 @@ class ResourceOperations:
         if after is None or not free.contains(rules.unshared(consumed)):
             there = redacted(total if after is None else free, partial(self.cluster.access.may_see_role, principal))
             raise InvalidInput(f"{there.brief() or 'Nothing'} does not contain {consumed.brief()}")
+        if problem := rules.shrink_error(agent, operation):
+            raise InvalidInput(problem)
         return after
 
     def _ledger(self, agent: AgentEntry) -> Ledger:

@@ -7,9 +7,10 @@ from collections.abc import Iterator, Sequence
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.messages.operations import UNMEASURED
 from mesos_actor.protocol.messages.values import FrameworkInfo, Task, VolumeMount
 from mesos_actor.protocol.ownership import may_act_for
-from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.bundle import MIB, Resource, Resources
 from mesos_actor.protocol.resources.details import NO_DETAILS
 from mesos_actor.protocol.resources.operations import ResourceOperation
 from mesos_actor.protocol.validation.mounts import shared_mounts
@@ -71,6 +72,19 @@ def in_use_error(agent: AgentEntry, consumed: Resources) -> str | None:
     for volume in consumed.volumes():
         if any(users_of(agent, volume)):
             return f"Persistent volumes in use: '{volume.volume_id}'"
+    return None
+
+
+def shrink_error(agent: AgentEntry, operation: ResourceOperation) -> str | None:
+    """Why a valid operation would leave a volume smaller than its data, as far as the agent has reported that."""
+    if operation.kind != "SHRINK_VOLUME" or agent.ledger is None:
+        return None
+    (volume,) = operation.resources
+    used_bytes = agent.ledger.used_bytes.get((volume.role, volume.volume_id), 0)
+    if used_bytes == UNMEASURED:
+        return f"Volume '{volume.volume_id}' is being measured after its last task; try again in a moment"
+    if used_bytes > operation.result.volumes().disk_bytes():
+        return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MB; delete files, or leave it that large"
     return None
 
 

@@ -1,4 +1,4 @@
-"""The port `volumes`: creates, deletes and measures the directories of persistent volumes.
+"""The port `volumes`: creates, deletes, measures and limits the directories of persistent volumes.
 
 A volume is `<disk>/volumes/roles/<role>/<id>.<version>`, where the disk is the work directory or an additional one.
 Source: Mesos src/slave/paths.cpp `getPersistentVolumePath`.
@@ -9,9 +9,12 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Mapping
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
+from mesos_actor.isolation.disk.limit import HEADROOM_BYTES
+from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
@@ -26,6 +29,8 @@ from mesos_actor.protocol.resources.operations import checkpointed
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
+FIRST_VOLUME_PROJECT, LAST_VOLUME_PROJECT = 1 << 30, (1 << 32) - 2
+"""A volume's project id is the first plus its directory's inode number. So it is unique on its disk, unrecorded."""
 
 
 def check_disks(declared: Resources) -> None:
@@ -39,7 +44,8 @@ def check_disks(declared: Resources) -> None:
 
 
 class VolumesPort:
-    """Creates a directory at once, because a launch may follow in the same turn. Deletes and measures on threads."""
+    """Creates and limits a directory at once, because a launch may follow in the same turn. Deletes and measures on
+    threads, so that one top-level role's large volumes do not delay another's."""
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()
@@ -52,13 +58,14 @@ class VolumesPort:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not (may_send(ACCEPTS, principal, message) and isinstance(message, TendVolume)):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
-        elif message.action == "create":
+        elif message.action in ("create", "limit"):
             self._answer(sender, self._tend(message))
         elif message not in self._busy:
             self._busy.add(message)
             if self._threads is None:
                 self._threads = Threads(asyncio.get_running_loop(), 1, "volumes", lambda: self._threads is None)
-            self._threads.run(partial(self._tend, message), partial(self._answer, sender), message.action)
+            queue = f"{message.action} {message.directory.role.partition('/')[0]}"
+            self._threads.run(partial(self._tend, message), partial(self._answer, sender), queue)
 
     def _answer(self, agent: Address, answer: VolumeTended) -> None:
         self._busy.discard(answer.request)
@@ -68,8 +75,11 @@ class VolumesPort:
         try:
             path = directory_of(self._work_dir, request.directory)
             if request.action == "measure":
-                return VolumeTended(request, used_bytes=measured(str(path)).used_bytes)
-            if request.action == "create":
+                usage = measured(str(path))
+                return VolumeTended(request, used_bytes=usage.used_bytes, incomplete=usage.incomplete)
+            if request.action == "limit":
+                _limit(path, request.size_bytes)
+            elif request.action == "create":
                 for folder in (*reversed(path.parents[:3]), path):  # not the disk itself, which must exist
                     if not folder.is_dir():
                         folder.mkdir(mode=0o700 if folder == path else 0o711)
@@ -90,6 +100,29 @@ class VolumesPort:
         threads, self._threads = self._threads, None
         if threads is not None:
             threads.close()
+
+
+def _limit(path: Path, size_bytes: int) -> None:
+    """Set the volume's project quota, if its disk has them. Raises OSError.
+
+    Only an empty directory joins its project: files cannot be renamed from one project into another.
+    """
+    try:
+        quotas = ProjectQuotas(str(path))
+    except QuotaError:
+        return  # the volume is only measured
+    with closing(quotas):
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
+            if project > LAST_VOLUME_PROJECT:
+                raise OSError(f"{path} gets no project quota: its inode number is too large")
+            quotas.set_limit(project, size_bytes + HEADROOM_BYTES)
+            with os.scandir(descriptor) as entries:
+                if next(entries, None) is None:
+                    quotas.assign(descriptor, project)
+        finally:
+            os.close(descriptor)
 
 
 def _sync(directory: Path) -> None:

@@ -83,6 +83,9 @@ class Pong(Message, frozen=True):
     """Identifies the access table that the agent enforces; empty: none."""
     revocable: Resources = Resources()
     """What the agent can lend, including what revocable tasks hold. A Pong is also sent when this changes."""
+    volumes: All[tuple[Id[str], Id[str], int]] = ()
+    """The role, id and used bytes (or UNMEASURED) of its persistent volumes, if it enforces their sizes. A Pong is also
+    sent when a volume's writer has ended, and when the volume has then been measured."""
 
 
 class KillTaken(Message, frozen=True):

@@ -105,11 +105,17 @@ class BoundVolume(Value, frozen=True):
     shared: bool = False
 
 
-class TendVolume(Message, frozen=True):
-    """To the port `volumes`: create, delete or measure a directory. May be repeated. Answer: VolumeTended."""
+UNMEASURED = -1
+"""In place of a volume's use: it may have changed since it was measured."""
 
-    action: Literal["create", "delete", "measure"]
+
+class TendVolume(Message, frozen=True):
+    """To the port `volumes`: create, delete, measure or limit a directory. May be repeated. Answer: VolumeTended."""
+
+    action: Literal["create", "delete", "measure", "limit"]
     directory: VolumeDirectory
+    size_bytes: int = 0
+    """For `limit`, which has an effect only on a disk with project quotas."""
 
 
 class VolumeTended(Message, frozen=True):
@@ -118,6 +124,8 @@ class VolumeTended(Message, frozen=True):
     request: TendVolume
     error: str = ""
     used_bytes: int = 0
+    incomplete: str = ""
+    """Why `used_bytes` is only a lower bound; empty if it is exact."""
 
 
 class ResourcesRecord(Record, frozen=True):

@@ -5,8 +5,9 @@ from __future__ import annotations
 from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
 from mesos_actor.protocol.messages.operations import ApplyOperations, OperationUpdate, TendVolume, VolumeDirectory
+from mesos_actor.protocol.messages.values import RLimit
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
 from mesos_actor.simulation.cluster.agents import SimAgent
@@ -115,5 +116,42 @@ class VolumesHaveOneOwner(ClusterInvariant):
             self.fail(f"a copy gets a new {directory.volume_id} on {machine.name}, and its data is on {home.name}")
 
 
-VOLUMES: tuple[type[ClusterInvariant], ...] = (NoVolumeIsLost, VolumesHaveOneOwner)
+class OverfullVolumesGetNoWriter(ClusterInvariant):
+    """An agent that enforces sizes launches no writer on a volume that has been above its size, with the same content,
+    since a writer ended more than GRACE_US ago. A command with the rlimit `fsize` 0 is no writer."""
+
+    name = "overfull-volumes-get-no-writer"
+    looks_at = (LaunchContainer, ContainerExited, "start")
+    GRACE_US = 500_000
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._written: dict[str, list[VolumeDirectory]] = {}
+        #: (machine, directory) -> when its last writer ended, and the bytes that it left
+        self._left: dict[tuple[str, VolumeDirectory], tuple[int, int]] = {}
+
+    def look(self, event: Event) -> None:
+        message, now_us = event.message, self.sim.world.now_us
+        if not isinstance(message, LaunchContainer | ContainerExited):
+            self._left = {key: left for key, left in self._left.items() if key[0] != event.host}
+            return
+        if not (message.volumes if isinstance(message, LaunchContainer) else message.container_id in self._written):
+            return
+        machine = self.agent_on(event.host)
+        if machine is None or not machine.up or machine.settings.isolation == "process":
+            return
+        if isinstance(message, ContainerExited):
+            for directory in self._written.pop(message.container_id):
+                self._left[event.host, directory] = now_us, machine.volumes.get(directory, 0)
+            return
+        written = self._written[message.container_id] = [one.directory for one in message.volumes if not one.read_only]
+        for directory in () if RLimit("fsize", 0, 0) in message.command.rlimits else written:
+            ended_us, used_bytes = self._left.get((event.host, directory), (now_us, 0))
+            volume = machine.actor.resources.volumes.get((directory.role, directory.volume_id))
+            is_known = now_us > ended_us + self.GRACE_US and used_bytes == machine.volumes.get(directory)
+            if is_known and volume is not None and used_bytes > Resources((volume,)).disk_bytes():
+                self.fail(f"{message.container_id} may write to {directory}, which holds {used_bytes} bytes")
+
+
+VOLUMES: tuple[type[ClusterInvariant], ...] = (NoVolumeIsLost, VolumesHaveOneOwner, OverfullVolumesGetNoWriter)
 """The volume invariants that `cluster` checks."""

@@ -13,7 +13,9 @@ from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
 from mesos_actor.isolation.disk.quota import ProjectQuotas
+from mesos_actor.isolation.disk.volumes import VolumesPort
 from mesos_actor.isolation.linux import LinuxContainerizer
+from mesos_actor.isolation.pipeline.volume_paths import directory_of
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import (
@@ -28,6 +30,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
     Usage,
 )
+from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import FRAMEWORK, RealBench
@@ -169,3 +172,20 @@ def test_project_quota_stops_a_hog_and_sees_what_is_deleted(
     bench.forget(HOG, HOLDER, NEIGHBOUR)
     assert not any(quotas.limit_bytes(project) for project in projects)
     quotas.close()
+
+
+def test_a_volume_cannot_be_filled_beyond_its_project_quota_until_it_is_grown(ext4: Path) -> None:
+    port, volume = VolumesPort(ext4), VolumeDirectory("eng", "v", "0a")
+    assert not port._tend(TendVolume("create", volume)).error
+    path = directory_of(ext4, volume)
+    path.chmod(0o777)
+
+    def fits(size_mib: int) -> bool:
+        # Root is exempt from quotas.
+        command = ["fallocate", "-l", f"{size_mib}M", "file"]
+        return subprocess.run(command, cwd=path, user=65534, check=False).returncode == 0
+
+    assert not port._tend(TendVolume("limit", volume, 5 * MIB)).error
+    assert (fits(14), fits(16)) == (True, False)
+    assert not port._tend(TendVolume("limit", volume, 20 * MIB)).error
+    assert (fits(29), fits(31)) == (True, False)

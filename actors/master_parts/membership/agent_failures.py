@@ -198,6 +198,8 @@ class AgentFailures:
             self.history.check_reports(ctx, entry, message.reports)
             entry.access_digest = message.access_digest
             entry.send_access(ctx, self.term.number, self.cluster.access)
+        if entry.ledger is not None:
+            entry.ledger.used_bytes = {(role, volume_id): used for role, volume_id, used in message.volumes}
         if message.revocable != entry.revocable and entry.connected and entry.registered:
             set_revocable(ctx, self.offers, entry, message.revocable)
         if message.conditions != entry.conditions and entry.connected:

@@ -14,6 +14,7 @@ from mesos_actor.actors.master_parts import launches, leader_term
 from mesos_actor.actors.reservations import plans, rules
 from mesos_actor.actors.reservations.agent_resources import AgentResources
 from mesos_actor.actors.reservations.service_volumes import ServiceVolumes
+from mesos_actor.actors.reservations.volume_sizes import VolumeSizes
 from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
@@ -24,12 +25,13 @@ from mesos_actor.protocol.messages.clients import Instruct, MarkAgentGone
 from mesos_actor.protocol.messages.operations import ApplyOperations, ChangeResources
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.protocol.messages.values import VolumeMount
+from mesos_actor.protocol.messages.values import RLimit, VolumeMount
 from mesos_actor.protocol.resources.operations import (
     ResourceOperation,
     create_volume,
     destroy_volume,
     reserve,
+    resize_volume,
     unreserve,
 )
 from mesos_actor.simulation.cluster.clients import Operator
@@ -211,6 +213,83 @@ def test_a_task_that_overfills_its_volume_is_killed() -> None:
     sim.agents[0].volumes[directory] += 1
     sim.run(20)
     assert db.statuses[-1].reason == "CONTAINER_LIMITATION_DISK"
+
+
+def write(sim: SimCluster, db: SimFramework, name: str, volume: Resources, used_mb: int, **more: Any) -> TaskState:
+    """Launch a task that ends long before the next scan, and leaves `used_mb` in the volume. Returns its last state."""
+    db.framework.script.append([Launch((command_task(name, ["sleep", "0.5"], SMALL + volume, **more),))])
+    sim.until(lambda: bool(db.states(name)))
+    if db.states(name) == [TaskState.RUNNING]:
+        (directory,) = (one for one in sim.agents[0].volumes if one.volume_id == volume.entries[0].volume_id)
+        sim.agents[0].volumes[directory] = used_mb << 20
+    sim.run(1.5)
+    return db.states(name)[-1]
+
+
+def overfill() -> tuple[SimCluster, SimFramework]:
+    sim = start(agent={"isolation": "cgroups"})
+    db = scripted(sim, "db", RESERVE, CREATE)
+    assert write(sim, db, "first", CREATE.result, 150) is TaskState.FINISHED
+    assert write(sim, db, "second", CREATE.result, 300) is TaskState.DROPPED
+    return sim, db
+
+
+def test_short_tasks_cannot_go_on_filling_a_volume_until_it_is_grown() -> None:
+    sim, db = overfill()
+    assert "holds 150 MB, and its size is 100 MB" in db.statuses[-1].message
+    sim.agents[0].crash(machine=True)
+    sim.calm()
+    sim.run(5)
+    assert write(sim, db, "third", CREATE.result, 300) is TaskState.DROPPED
+
+    grow = resize_volume(CREATE.result, 200)
+    do(sim, db, replace(RESERVE, operation_id=""), grow)
+    assert write(sim, db, "fourth", grow.result, 160) is TaskState.FINISHED
+
+
+@pytest.mark.parametrize(("left_mb", "cleaner", "writer"), [(90, True, True), (120, True, False), (151, False, False)])
+def test_an_overfull_volume_admits_cleaners_until_one_adds_to_it(left_mb: int, cleaner: bool, writer: bool) -> None:
+    (sim, db), rlimits = overfill(), [RLimit("fsize", 0, 0)]
+    assert write(sim, db, "clean", CREATE.result, left_mb, rlimits=rlimits) is TaskState.FINISHED
+
+    assert (write(sim, db, "again", CREATE.result, left_mb, rlimits=rlimits) is TaskState.FINISHED) is cleaner
+    assert (write(sim, db, "write", CREATE.result, left_mb) is TaskState.FINISHED) is writer
+    do(sim, db, destroy_volume(CREATE.result))
+    assert not sim.agents[0].volumes
+
+
+def test_a_team_cannot_overfill_one_volume_after_another() -> None:
+    sim, other = start(agent={"isolation": "cgroups"}), create_volume(RESERVE.result, "w", "data")
+    theirs = create_volume(reserve(Resources.of(disk=100), "ads").result, "x", "data")
+    table = [AccessRule(f"framework{n}", users=(":agent",), roles=(Role(r),)) for n, r in enumerate(("db", "ads"))]
+    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, tuple(table), enforced=True))
+    order(sim, RESERVE, CREATE, RESERVE, other, reserve(Resources.of(disk=100), "ads"), theirs)
+    sim.run(1)
+    db, ads = scripted(sim, "db"), scripted(sim, "ads")
+    assert write(sim, db, "first", CREATE.result, 201) is TaskState.FINISHED
+
+    assert write(sim, db, "second", other.result, 201) is TaskState.DROPPED
+    assert write(sim, ads, "theirs", theirs.result, 1) is TaskState.FINISHED
+    do(sim, db, destroy_volume(CREATE.result))
+    assert write(sim, db, "third", other.result, 1) is TaskState.FINISHED
+
+
+def test_a_volume_is_not_shrunk_below_its_use_or_before_that_is_known() -> None:
+    sim = start(agent={"isolation": "cgroups"})
+    db = scripted(sim, "db", RESERVE, CREATE)
+    write(sim, db, "first", CREATE.result, 60)
+    do(sim, db, resize_volume(CREATE.result, 59, operation_id="below"))
+    assert "holds 60 MB" in db.framework.results["below"].text
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(VolumeSizes, "on_measured", lambda *_: None)
+        write(sim, db, "second", CREATE.result, 70)
+        do(sim, db, resize_volume(CREATE.result, 60, operation_id="early"))
+    assert "is being measured" in db.framework.results["early"].text
+
+    sim.run(20)
+    do(sim, db, resize_volume(CREATE.result, 70, operation_id="fits"))
+    assert db.framework.results["fits"].ok
 
 
 def test_an_agent_with_too_little_for_its_volumes_keeps_them_and_launches_nothing() -> None:
@@ -409,8 +488,9 @@ def test_a_copy_keeps_its_home_while_its_role_is_hidden_from_the_service() -> No
     assert (service.framework.volumes.homes, service.framework.volumes.may_create) == (homes, set())
 
 
-def test_volumes_are_resized_by_an_update_outlive_their_service_and_are_adopted_by_the_next() -> None:
-    sim = start(2)
+@pytest.mark.parametrize("isolation", ["process", "cgroups"])
+def test_volumes_are_resized_by_an_update_outlive_their_service_and_are_adopted_by_the_next(isolation: str) -> None:
+    sim = start(2, agent={"isolation": isolation})
     service = serve(sim)
     before = [dict(agent.volumes) for agent in sim.agents]
     for size in (300, 50):
@@ -476,6 +556,7 @@ BUGS: dict[str, tuple[Any, str, Any, Callable[[], object], str]] = {
     "any version will do": (AgentResources, "refusal", lambda *_: None, lose_an_operation, "nothing-promised-twice"),
     "a dying user is overlooked": (AgentResources, "_uses", lambda _: (), reuse_a_volume_at_once, "which .* still has"),
     "mounts are not checked": (launches, "shared_volumes_error", lambda *_: None, mount_a_foreign_volume, "role ads"),
+    "an ended writer is not measured": (VolumeSizes, "on_ended", lambda *_: None, overfill, "get-no-writer"),
     "a copy moves on": (ServiceVolumes, "learn", learn_nothing_of_silent_agents, power_off_a_copy, "its data is on"),
 }
 

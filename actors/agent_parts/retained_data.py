@@ -14,7 +14,7 @@ from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.protocol.messages.values import Status, Task
 
 MAX_TASK_BYTES = 256 << 20
-"""A team's tasks of custom executors, and its ended tasks. At the limit, its new tasks are dropped."""
+"""A team's tasks of custom executors, and its queued and ended tasks. At the limit, its new tasks are dropped."""
 MAX_UPDATE_BYTES = 128 << 20
 """A team's unacknowledged updates. At the limit, its executors must send theirs again later."""
 TOO_MUCH_RETAINED = f"The agent keeps {MAX_TASK_BYTES >> 20} MiB of your team's tasks; acknowledge their ends"
@@ -49,9 +49,15 @@ class RetainedData:
         sum_bytes, counted_us = self._sums.get(key, (limit_bytes, -RECOUNT_US))
         if sum_bytes >= limit_bytes and now_us >= counted_us + RECOUNT_US:
             sum_bytes, counted_us = sum(map(size_of, self._runs_of(key[0]))), now_us
+            sum_bytes += self._queued_bytes(key[0]) if isinstance(value, Task) else 0
         has_room = sum_bytes < limit_bytes
         self._sums[key] = sum_bytes + (len(msgspec.msgpack.encode(value)) if has_room else 0), counted_us
         return has_room
+
+    def _queued_bytes(self, team: str) -> int:
+        frameworks, home_of = self._workload.frameworks, self._workload.access.home_of
+        sizes = self._workload.queued_bytes.items()
+        return sum(size for (name, _), size in sizes if home_of(frameworks[name].info.principal) == team)
 
     def _runs_of(self, team: str) -> Iterator[TaskRun]:
         for framework in self._workload.frameworks.values():

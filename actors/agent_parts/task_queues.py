@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 
+import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
@@ -77,6 +78,8 @@ class TaskQueues:
         ctx.persist(task_key(framework_id, task.task_id), record)
         queue.tasks.append(record)
         self.waiting[framework_id, task.task_id] = queue
+        if self._workload.access.enforced:
+            self._workload.queued_bytes[framework_id, task.task_id] = len(msgspec.msgpack.encode(task))
 
     def _live_run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
         run = self._workload.run(framework_id, task_id)
@@ -95,6 +98,7 @@ class TaskQueues:
         record = queue.tasks.popleft()
         task = record.task
         del self.behind[framework_id, queue.running], self.waiting[framework_id, task.task_id]
+        self._workload.queued_bytes.pop((framework_id, task.task_id), None)
         queue.running = task.task_id
         self.behind[framework_id, task.task_id] = queue
         if not queue.tasks:
@@ -129,6 +133,7 @@ class TaskQueues:
         queue = self.waiting.pop((framework_id, task_id), None)
         if queue is None:
             return False
+        self._workload.queued_bytes.pop((framework_id, task_id), None)
         queue.tasks = deque(one for one in queue.tasks if one.task.task_id != task_id)
         ctx.persist(task_key(framework_id, task_id), None)
         if not queue.tasks:
@@ -169,5 +174,6 @@ class TaskQueues:
         del self._named[queue.name], self.behind[framework_id, queue.running]
         for one in queue.tasks:
             del self.waiting[framework_id, one.task.task_id]
+            self._workload.queued_bytes.pop((framework_id, one.task.task_id), None)
             ctx.persist(task_key(framework_id, one.task.task_id), None)
         ctx.cancel_timer(TIMER + queue.name)

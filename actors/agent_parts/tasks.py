@@ -122,6 +122,8 @@ class Tasks:
                 self._reports.drop_once(
                     ctx, master, framework_id, task.task_id, Reason.TASK_INVALID, problem, TaskState.ERROR
                 )
+            elif first != task.task_id and access.enforced and (why := self._lack_of_room(ctx, framework, task)):
+                self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
             elif first != task.task_id:
                 self._queues.add(ctx, message, first, task)
             elif access.enforced and (
@@ -132,17 +134,14 @@ class Tasks:
             elif framework.leaving:
                 text = "The framework was removed and what it ran is being ended"
                 self._reports.drop_once(ctx, master, framework_id, task.task_id, Reason.FRAMEWORK_REMOVED, text)
-            elif 2 * self._workload.run_count >= self._max_tasks and self._workload.is_full_for(
-                framework.info.principal, self._max_tasks
+            elif (access.enforced or self._workload.run_count >= self._max_tasks) and (
+                why := self._lack_of_room(ctx, framework, task)
             ):
-                text = f"The agent holds {self._workload.run_count} tasks already (max_tasks)"
-                self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, text)
-            elif access.enforced and not self._reports.retained.admits_task(framework.info.principal, task, ctx.now_us):
-                self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, TOO_MUCH_RETAINED)
+                self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
             elif not self._keeps_limits and _has_limits(task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
-            elif has_operations and (why := self._resources.refusal(task, version, framework)):
-                self._reports.drop(ctx, framework_id, task.task_id, Reason.CONTAINER_LAUNCH_FAILED, why)
+            elif has_operations and (problem := self._resources.refusal(task, version, framework)):
+                self._reports.drop(ctx, framework_id, task.task_id, Reason.CONTAINER_LAUNCH_FAILED, problem)
             elif task.command is not None:
                 self._launch(ctx, framework, message, task, recorded)
             else:
@@ -157,6 +156,13 @@ class Tasks:
         for name in in_the_way(self._workload, framework, self._settings.resources) if access.enforced else ():
             ctx.send(CONTAINERIZER, KillContainer(name, 0))
         self._reports.forget_if_empty(ctx, framework)
+
+    def _lack_of_room(self, ctx: Context, framework: HostedFramework, task: Task) -> str:
+        """Why the agent cannot keep another task of this framework; empty if it can."""
+        principal, count = framework.info.principal, self._workload.run_count + len(self._workload.queued_bytes)
+        if 2 * count >= self._max_tasks and self._workload.is_full_for(principal, self._max_tasks):
+            return f"The agent holds {count} tasks already (max_tasks)"
+        return "" if self._reports.retained.admits_task(principal, task, ctx.now_us) else TOO_MUCH_RETAINED
 
     def _framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
         """The framework, with its newest info."""

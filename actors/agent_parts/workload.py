@@ -6,7 +6,7 @@ Bookkeeping only: no decisions and no effects.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import islice
+from itertools import chain, islice
 
 from msgspec.structs import asdict
 
@@ -254,6 +254,8 @@ class Workload:
         self.revocable = Resources()
         #: Runs with an active `max_completion_ms` timer, by run id.
         self.limited: dict[ContainerId, TaskRun] = {}
+        #: The encoded size of each queued task that waits; only of those that arrived under an access table.
+        self.queued_bytes: dict[tuple[FrameworkId, TaskId], int] = {}
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
         self.access = Access()
         self.owners = SandboxOwners(self.access.home_of)
@@ -320,14 +322,17 @@ class Workload:
         return True
 
     def is_full_for(self, principal: Principal, limit: int, *, executors: bool = False) -> bool:
-        """Whether `limit` refuses another task, or executor, of `principal`. Teams share it by `is_full_for`."""
+        """Whether `limit` refuses another task, or executor, of `principal`. Teams share it by `is_full_for`, and
+        their queued tasks count."""
         count = self.executor_count if executors else self.run_count
         if not self.access.enforced:
             return count >= limit
         owners = (
             one.info.principal for one in self.frameworks.values() for _ in (one.executors if executors else one.runs)
         )
-        return self.access.is_full_for(principal, count, limit, owners)
+        queued = {} if executors else self.queued_bytes
+        waiting = (self.frameworks[framework_id].info.principal for framework_id, _ in queued)
+        return self.access.is_full_for(principal, count + len(queued), limit, chain(owners, waiting))
 
     def add_run(self, framework: HostedFramework, run: TaskRun) -> None:
         framework.runs[run.task.task_id] = run

@@ -168,6 +168,8 @@ class Preparation:
             limits = limits_of(launch.command.rlimits)
         except CommandError as error:
             raise NotPrepared("spawn", str(error)) from None
+        if launch.private:
+            fields["team"] = launch.team
         if launch.command.input:
             fields["input"] = True
         if launch.command.cwd and "confine" not in added.fields:

@@ -65,8 +65,10 @@ class LaunchContainer(Message, frozen=True):
 
     @property
     def tenant(self) -> str:
-        """The unit of the limits on concurrent downloads and probes: a client's principal, or an operator's framework.
-        A client can register many frameworks, so limits for each framework would not bound a client."""
+        """The unit of the limits on concurrent downloads and probes: a team, else a client's principal, or an
+        operator's framework. A team can have many keys, and a client many frameworks."""
+        if self.team_name:
+            return f"@{self.team_name}"
         return self.principal if self.principal and self.principal not in TRUSTED else self.framework_id
 
 

@@ -1,0 +1,117 @@
+"""What one team may use of an agent: queued tasks, starts of exec sessions, downloads and probes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.agent_parts import retained_data
+from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
+from mesos_actor.actors.framework import command_task
+from mesos_actor.actors.schedulers.specs import service_spec
+from mesos_actor.isolation.pipeline.preparation import queue_of
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checks import StartCheck
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.testing import SimCluster
+from tests.actors.agent_api.http_scene import Owner
+from tests.actors.agent_parts.test_tenants import SERVICE
+from tests.actors.job_cluster import submit
+from tests.simulation.checks.test_starvation import among_teams
+
+SMALL = Resources.of(cpus=0.1, mem=32)
+
+
+class Sender(Actor):
+    """Sends its messages at once, and ignores the answers."""
+
+    def __init__(self, to: Address, messages: Sequence[Message]) -> None:
+        self.to, self.messages = to, messages
+
+    def on_start(self, ctx: Context) -> None:
+        for message in self.messages:
+            ctx.send(self.to, message)
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        return
+
+
+@pytest.fixture
+def send() -> Iterator[Any]:
+    with patch.object(Context, "send", autospec=True, side_effect=Context.send) as spy:
+        yield spy
+
+
+def sent(send: Any, kind: type[Message]) -> list[Any]:
+    return [call.args[2] for call in send.call_args_list if isinstance(call.args[2], kind)]
+
+
+def launch(sim: SimCluster, principal: str, role: str, count: int) -> None:
+    """Launch a long task of 10 kB, with `count` - 1 queued behind it."""
+    tasks = [
+        replace(command_task(f"{role}{n}", ["sleep", "99"], SMALL, env={"X": "x" * 10_000}), queued=n > 0)
+        for n in range(count)
+    ]
+    owner = Owner(tasks)
+    owner.roles = (role,)
+    sim.add_framework(lambda: owner, principal=principal)
+    sim.until(lambda: any(run.role == role and run.pid for run in sim.agents[0].actor.workload.runs()))
+
+
+@pytest.mark.parametrize(("bound", "waiting"), [("max_tasks", 4), ("bytes", 3)])
+def test_queued_tasks_count_towards_a_teams_bounds(bound: str, waiting: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = among_teams(1)
+    agent = sim.agents[0].actor
+    if bound == "bytes":
+        monkeypatch.setattr(retained_data, "MAX_TASK_BYTES", 25_000)
+        monkeypatch.setattr(retained_data, "RECOUNT_US", 0)
+    else:
+        monkeypatch.setattr(agent.tasks, "_max_tasks", 10)
+    launch(sim, "eve", "lab", 20)
+    assert len(agent.queues.waiting) == waiting
+
+    launch(sim, "ann", "ads", 1)
+    sim.run(2)
+    assert not agent.workload.queued_bytes
+
+
+def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:
+    sim = among_teams(1)
+    for principal, role in (("eve", "lab"), ("mallory", "lab"), ("ann", "ads")):
+        submit(sim, "service", service_spec(SERVICE | {"name": principal, "role": role}), principal)
+    sim.run(5)
+
+    assert sorted(map(queue_of, sent(send, LaunchContainer))) == ["@ads", "@lab", "@lab"]
+    assert sorted(one.launch.tenant for one in sent(send, StartCheck)) == ["@ads", "@lab", "@lab"]
+
+
+def test_a_teams_sessions_start_at_intervals_after_a_burst_and_delay_no_other_teams(send: Any) -> None:
+    sim = among_teams(1)
+    sim.run(1)
+    address = sim.leader.cluster.agents[sim.agents[0].agent_id].info.address
+    launch(sim, "eve", "lab", 1)
+    launch(sim, "ann", "ads", 1)
+    for principal, role, count in (("eve", "lab", START_BURST + 5), ("ann", "ads", 1)):
+        (run,) = (one for one in sim.agents[0].actor.workload.runs() if one.role == role)
+        starts = [StartExec(OperationId("s"), f"{role}{n}", run.container_id, Command(("cat",))) for n in range(count)]
+        messages = [*starts, ReadExec(OperationId("r"), starts[-1].session, 0)]
+        sim.world.add_host(f"{role}-client", principal=principal).spawn(
+            "client", partial(Sender, address, messages)
+        ).start()
+    sim.run(0.15)
+    assert sorted(one.session[:3] for one in sent(send, SpawnExec)) == ["ads"] + ["lab"] * START_BURST
+
+    sim.run(1)
+    last = f"lab{START_BURST + 4}"
+    to_port = [call.args[2] for call in send.call_args_list if call.args[1] == EXEC]
+    assert [type(one) for one in to_port if one.session == last][:2] == [SpawnExec, ReadExec]

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Principal, Role
-from mesos_actor.protocol.messages.operations import UNMEASURED
+from mesos_actor.protocol.messages.operations import BEING_MEASURED, UNMEASURED
 from mesos_actor.protocol.messages.values import FrameworkInfo, Task, VolumeMount
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.protocol.resources.bundle import MIB, Resource, Resources
@@ -82,7 +82,7 @@ def shrink_error(agent: AgentEntry, operation: ResourceOperation) -> str | None:
     (volume,) = operation.resources
     used_bytes = agent.ledger.used_bytes.get((volume.role, volume.volume_id), 0)
     if used_bytes == UNMEASURED:
-        return f"Volume '{volume.volume_id}' is being measured after its last task; try again in a moment"
+        return f"Volume '{volume.volume_id}' {BEING_MEASURED}; try again in a moment"
     if used_bytes > operation.result.volumes().disk_bytes():
         return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MB; delete files, or leave it that large"
     return None

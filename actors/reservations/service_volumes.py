@@ -23,6 +23,7 @@ from mesos_actor.actors.schedulers.sidecars import launches
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.operations import BEING_MEASURED
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.messages.values import Launch, Offer
 from mesos_actor.protocol.resources.bundle import Resources
@@ -135,11 +136,15 @@ class ServiceVolumes:
                     continue
                 free = rest
                 self._obstacles.pop(copy.index, None)
-                self._refusals.pop(copy.index, None)
+                is_early = bool(plan) and BEING_MEASURED in self._refusals.get(copy.index, "")
+                if not is_early:
+                    self._refusals.pop(copy.index, None)
                 if copy.index not in self.homes:
                     self._set_home(copy.index, offer.agent_id)
                 named = [replace(one, operation_id=f"{copy.index}/{copy.generation}") for one in plan[:1]]
                 yield from (Launch((), preceded_by=operation) for operation in (*named, *plan[1:]))
+                if is_early:
+                    continue  # the task would fail with the operation, and count against the update
                 task = launch(copy, version, bundles[0] + volume, offer.agent_id, now_us)
                 yield from launches([task])
 

@@ -107,6 +107,8 @@ class BoundVolume(Value, frozen=True):
 
 UNMEASURED = -1
 """In place of a volume's use: it may have changed since it was measured."""
+BEING_MEASURED = "is being measured after its last task"
+"""Part of the error for shrinking such a volume."""
 
 
 class TendVolume(Message, frozen=True):

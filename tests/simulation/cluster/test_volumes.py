@@ -505,6 +505,17 @@ def test_volumes_are_resized_by_an_update_outlive_their_service_and_are_adopted_
     assert plans.after(plans.destruction(total(sim).volumes().entries[0]), total(sim)) == AGENT
 
 
+def test_an_update_shrinks_a_volume_whose_scan_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = start(2, agent={"isolation": "cgroups"})
+    service, on_measured = serve(sim), VolumeSizes.on_measured
+    until_us = sim.world.now_us + 5_000_000
+    monkeypatch.setattr(VolumeSizes, "on_measured", lambda *a: sim.world.now_us < until_us or on_measured(*a))
+    instruct(sim, service, do="apply", spec=spec(volume={"name": "data", "size": 50}))
+
+    assert sum(one.state is TaskState.ERROR for one in service.statuses) == 1
+    assert (total(sim).volumes().scalar("disk"), service.framework.state.running) == (50_000, 2)
+
+
 def test_a_copy_within_its_guarantee_preempts_only_on_the_agent_of_its_volume() -> None:
     sim = start(3)
     service = serve(sim)

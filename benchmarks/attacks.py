@@ -167,7 +167,8 @@ def _attack(name: str, scene: Scene) -> None:
 
 def attacked(cluster: LocalCluster, name: str, scene: Scene, alice: str, seconds: float, alone: Waits) -> bool:
     """Measure under one attack and print a line. Returns whether all masters survived and the leader is unchanged."""
-    led_by = scene.leader
+    bystander = Scene(scene.masters, alice)  # the attacker's own questions may wait for long
+    led_by = bystander.leader
     attacker = multiprocessing.Process(target=_attack, args=(name, scene), daemon=True)
     attacker.start()
     try:
@@ -177,7 +178,7 @@ def attacked(cluster: LocalCluster, name: str, scene: Scene, alice: str, seconds
         attacker.join()
     living = {one: pid for one, pid in masters_of(cluster).items() if _is_alive(pid)}
     ended = sorted(set(masters_of(cluster)) - set(living))
-    led_by_now = scene.leader
+    led_by_now = bystander.leader
     tell(name, waits, alone)
     memory = max((memory_mib(pid, "Rss") for pid in living.values()), default=0.0)
     print(f"    memory of a master {memory:.0f} MiB; ended: {' '.join(ended) or 'none'}; ", end="")

@@ -78,6 +78,23 @@ def _with_all_keys(attack: Attack) -> Callable[[attacks.Scene], None]:
 ATTACKS = {"many-tasks": _launches(10_000, 0), "large-tasks": _launches(4, 200_000), "hoard": hoard}
 
 
+def attacked(name: str, seconds: float) -> bool:
+    """Measure one attack on a new cluster, where the team is not paused yet. Returns whether the master survived."""
+    with local_cluster() as cluster:
+        cluster.add_agent("agent", "cpus:16;mem:8192;disk:4096")
+        alice, eve, *_ = (attacks.client_key(cluster, key) for key in ("alice", *KEYS))
+        for team, members, roles in (("@ads", "alice", "ads,*"), ("@lab", ",".join(KEYS), "lab")):
+            rule = (team, "--members", members, "--roles", roles, "--users", ":agent")
+            where = ("--masters", cluster.masters, "--key-dir", cluster.key_dir)
+            command = (sys.executable, "-m", "mesos_actor", "access", "set", *rule, *where)
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        alone = asyncio.run(attacks.measure(cluster, alice, min(3, seconds)))
+        attacks.tell("alone", alone)
+        print(f"    memory of a master {memory_mib(cluster.pids['master'], 'Rss'):.0f} MiB", flush=True)
+        scene = attacks.Scene(cluster.masters, eve)
+        return attacks.attacked(cluster, name, scene, alice, seconds, alone)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description="What a team notices of another's attack on the leader.")
     parser.add_argument("attacks", nargs="*", metavar="ATTACK", help=f"of {', '.join(ATTACKS)} (default: all)")
@@ -87,20 +104,7 @@ def main() -> int:
         parser.error(f"{', '.join(sorted(unknown))}: no such attack; give some of {', '.join(ATTACKS)}")
     attacks.ATTACKS |= {name: _with_all_keys(attack) for name, attack in ATTACKS.items()}
     print(quiet())
-    with local_cluster() as cluster:
-        cluster.add_agent("agent", "cpus:16;mem:8192;disk:4096")
-        alice, eve, *_ = (attacks.client_key(cluster, name) for name in ("alice", *KEYS))
-        for team, members, roles in (("@ads", "alice", "ads,*"), ("@lab", ",".join(KEYS), "lab")):
-            rule = (team, "--members", members, "--roles", roles, "--users", ":agent")
-            where = ("--masters", cluster.masters, "--key-dir", cluster.key_dir)
-            command = (sys.executable, "-m", "mesos_actor", "access", "set", *rule, *where)
-            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-        alone = asyncio.run(attacks.measure(cluster, alice, min(3, options.seconds)))
-        attacks.tell("alone", alone)
-        print(f"    memory of a master {memory_mib(cluster.pids['master'], 'Rss'):.0f} MiB", flush=True)
-        scene = attacks.Scene(cluster.masters, eve)
-        names = options.attacks or ATTACKS
-        calm = [attacks.attacked(cluster, name, scene, alice, options.seconds, alone) for name in names]
+    calm = [attacked(name, options.seconds) for name in options.attacks or ATTACKS]
     return 0 if all(calm) else 1
 
 

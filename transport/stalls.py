@@ -1,7 +1,7 @@
 """Limits the share of time for which one team's messages may stall a process. Pure.
 
-A **stall** is the time beyond `LONG_STEP_NS` of one step: decoding messages, or handling one. Turns in
-round-robin order do not help against stalls. A command needs dozens of round trips, and each would wait for one stall.
+A **stall** is the time beyond `LONG_STEP_NS` of one step: reading a frame, decoding messages, or handling one.
+Taking turns does not help against stalls: a command needs dozens of round trips, and each would wait for one stall.
 So a team that causes them is paused, also while nobody else has a message waiting.
 """
 

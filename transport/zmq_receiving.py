@@ -7,7 +7,7 @@ from functools import partial
 import zmq
 
 from mesos_actor.protocol.errors import PeerError
-from mesos_actor.protocol.ids import Address, Node
+from mesos_actor.protocol.ids import Address, Node, Principal
 from mesos_actor.transport.codec import (
     SHORT_FRAME_BYTES,
     Batch,
@@ -241,7 +241,10 @@ class ReceivingHalf(IntakePart):
         data = _contents(part)
         # Leave a client's messages undecoded if they will be queued.
         is_queued = bool(self._turns) or link.account in self._paused
-        found = self._read(data, connection.node, is_queued and connection.is_client)
+        if len(data) > SHORT_FRAME_BYTES:
+            found = self._read_long(data, connection.node, connection.principal, is_queued and connection.is_client)
+        else:
+            found = self._read(data, connection.node, is_queued and connection.is_client)
         if found is None:
             return 1
         frame, bad = found
@@ -252,7 +255,10 @@ class ReceivingHalf(IntakePart):
 
     def _on_first_frame(self, routing_id: bytes, part: zmq.Frame) -> int:
         data = _contents(part)
-        found = self._read(data, "")
+        if len(data) > SHORT_FRAME_BYTES and self._keys is not None:
+            found = self._read_long(data, Node(""), read_user_id(str(part.get("User-Id")))[0], late=False)
+        else:
+            found = self._read(data, "")
         if found is None:
             if len(data) > SMALL_FRAME_BYTES:
                 self._hang_up_on_stranger(part)
@@ -349,6 +355,15 @@ class ReceivingHalf(IntakePart):
             if link is not None and isinstance(error, FrameTooFull):
                 self._lose(link, FRAME_TOO_FULL)
             return None
+
+    def _read_long(
+        self, data: bytes | memoryview, node: Node, principal: Principal, late: bool
+    ) -> tuple[Frame | Bulk, list[Unreadable]] | None:
+        """Like `_read`. A team's messages stay undecoded until its turn, and it is charged for the time."""
+        started_us = self._clock.monotonic_us()
+        found = self._read(data, node, late or bool(self.team_of and self.team_of(principal)))
+        self.charge(node, principal, 1_000 * (self._clock.monotonic_us() - started_us))
+        return found
 
     def _take(
         self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, bad: list[Unreadable], size_bytes: int

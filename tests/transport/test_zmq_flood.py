@@ -88,6 +88,20 @@ def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
     world.run_until(lambda: len(master.delivered) == 3)
 
 
+def test_a_paused_teams_long_frames_are_not_decoded_even_on_a_new_connection(
+    world: ZmqWorld, keys: Keys, bob: Keys
+) -> None:
+    master, flooder = world.listening(keys), world.end(bob)
+    master.transport.team_of = lambda _: "@lab"
+    master.transport.charge(flooder.node, Principal("bob"), 10**12)
+    flooder.send(
+        address(master.node, "master"), FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), bytes(99_999))
+    )
+    world.run_until(lambda: master.transport.waiting_messages == 1)
+
+    assert type(master.transport._intake.greediest().nodes[flooder.node][0].take(1)[0]) is msgspec.Raw
+
+
 def test_long_unreadable_frames_are_read_one_at_a_time(
     world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch
 ) -> None:

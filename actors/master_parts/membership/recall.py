@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.task_history import Change
-from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.values import TaskReport
 from mesos_actor.protocol.task_state import TERMINAL
 
@@ -77,12 +77,14 @@ def _enter(
     if not reports:
         return
     everyone = (*ring, *filter(None, (framework.tasks.get(report.task_id) for report in reports)))
-    known = {(task.task_id, task.container_id): task for task in everyone}
+    known = {(task.task_id, task.container_id) for task in everyone}
+    # Only ended tasks: a staging task without a container is a new launch that reuses the id.
+    unheard = {task.task_id: task for task in ring if not task.container_id and task.agent_id == agent.agent_id}
     entries = []
     for report in reports:
         if (report.task_id, report.container_id) in known:
             continue
-        if (silent := known.get((report.task_id, ContainerId("")))) is not None and silent.agent_id == agent.agent_id:
+        if (silent := unheard.pop(report.task_id, None)) is not None:
             silent.container_id = report.container_id  # the task was removed before its first update
             cluster.changes.note(silent)
             continue

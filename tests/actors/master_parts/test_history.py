@@ -288,3 +288,17 @@ def test_a_task_that_was_removed_before_it_was_heard_of_is_one_task() -> None:
 
     (row,) = world.ask("tasks")
     assert (row["state"], row["container_id"]) == ("KILLED", "t.1")  # and its output is found
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_earlier_launches_with_the_id_of_an_unheard_task_are_all_known(is_removed: bool) -> None:
+    world = World()
+    framework, agent_id = world.run()
+    if is_removed:
+        world.deliver("peer:f/framework", Teardown(framework))
+    launches = tuple(replace(ended(world, framework), container_id=ContainerId(name)) for name in ("t.2", "t.1"))
+
+    world.deliver("tcp://a:1/agent", RecalledTasks(agent_id, launches, unasked=True))
+
+    rows = [row for row in world.ask("tasks") if row["state"] != "STAGING"]
+    assert sorted(row["container_id"] for row in rows) == ["t.1", "t.2"]

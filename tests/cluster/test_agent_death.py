@@ -70,8 +70,10 @@ def test_a_launcher_that_was_killed_is_replaced_and_its_task_adopted(cluster: Cl
     assert cluster.task("kept.0")["state"] == "RUNNING"
     (tmp_path / "go").touch()
     row = cluster.until_task("kept.0", "FAILED")
-    message = "Command exited with status 5" if orphans_end_is_told() else "unknown"
-    assert (row["reason"] == "EXIT_STATUS_UNKNOWN") == (message == "unknown"), row
+    is_unknown = row["reason"] == "EXIT_STATUS_UNKNOWN"
+    # A first process that reaps at intervals may be in time for the task, and too late for the probe.
+    assert not (is_unknown and orphans_end_is_told()), row
+    message = "unknown" if is_unknown else "Command exited with status 5"
     assert message in row["message"]
     assert message in cluster.cli("wait", framework_id).out
 

@@ -248,7 +248,7 @@ def test_state_survives_between_runs_until_it_is_torn_down(serve: Serve, tmp_pat
     kept = [run(Counting(), masters=[node], state_dir=tmp_path).kept["runs"] for _ in range(3)]
 
     assert kept == [b"1", b"2", b"3"]
-    subscribed = master.got(Subscribe)
+    subscribed = [one for one in master.got(Subscribe) if one.attempt == 1]  # a slow answer causes further attempts
     assert [message.framework_id for message in subscribed] == ["", FRAMEWORK, FRAMEWORK]
     assert len({message.operation_id for message in subscribed}) == 1
     assert (master.hears(Unsubscribe, 2), master.hears(Teardown)) == (2, 1)

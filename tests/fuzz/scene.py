@@ -9,7 +9,8 @@ import msgspec
 from hypothesis import strategies as st
 
 from mesos_actor.actors.framework import executor_task
-from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import DiskSpace
 from mesos_actor.testing import Host, SimCluster, SimFramework, cluster
@@ -69,6 +70,10 @@ class Scene:
             # The master itself may have reported a full disk; a real disk port follows that up when there is room.
             self.put(sim.master, "disk", sim.master.address("registry"), DiskSpace(1 << 30, 0))
         sim.run(20)
+        if not everybody_lives and sim.leader.cluster.access.enforced:  # a valid order with the cluster's key
+            order = ChangeAccess(OperationId("open-again"), enforced=False)
+            self.put(self.strangers["cluster"], "stranger", sim.master.address("master"), order)
+            sim.run(1)
         sim.check()
         assert sim.world.failures == []
         assert sim.leader.leading

@@ -7,7 +7,7 @@ Kinds for which its quota has a limit do not count. A role with a guarantee is e
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
 from mesos_actor.actors.allocator.claims import with_amounts
@@ -73,6 +73,17 @@ class FilledHosts:
                 room[place] -= kept[entry]
         cut = with_amounts(bundle[0], kept, self._kinds)
         return None if is_useless(cut, (place for place in ESSENTIAL if bundle[1][place])) else cut
+
+    def room_after(self, team: str, pool: AgentPool, change: Vector) -> dict[int, int]:
+        """For a plan: `_room` once the team holds `change` more on the agent. Empty if the limit does not apply."""
+        if team not in self.of_team or pool not in self.hosts:
+            return {}
+        return {place: left - change[place] for place, left in self._room(team, pool).items()}
+
+    def may_fill(self, team: str, pool: AgentPool, planned: Set[AgentPool]) -> bool:
+        """Whether the team may fill the agent beside the others that it fills, and those that a plan would."""
+        own = self.of_team.get(team)
+        return own is None or len(own) + len(planned - own) - (pool in own or pool in planned) < self.most
 
     def text(self, team: str) -> str:
         """Why the team's offers are cut, in words."""

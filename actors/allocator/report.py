@@ -78,8 +78,9 @@ def _why(
     obstacle = state.offer_for(client, pool)
     if obstacle == "quota" and state.book is not None and client.account is not None:
         allowed = within_quota(client.account, bundle, state.kinds)
-        if state.filled is not None and allowed is not None and state.is_useful(client, allowed[1]):
-            return "quota", state.filled.text(client.top_role)
+        filled = state.filled if allowed is not None and state.is_useful(client, allowed[1]) else None
+        if filled is not None and allowed is not None and filled.would_fill(client.top_role, pool, allowed):
+            return "quota", filled.text(client.top_role)
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()
         return "quota", quota_text(state.book, client.account, wanted)
     if obstacle == "claimed":

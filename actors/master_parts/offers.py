@@ -44,8 +44,8 @@ MAX_OFFERS_PER_MESSAGE, MAX_RESERVED_OFFERS_PER_MESSAGE = 500, 100
 dynamic reservations, which add up to MAX_ROLE_BYTES to an offer."""
 DECLINES_PER_TURN = 1_000
 """Limit on offers that one message declines per turn; the rest follow in the next. Expiry has the same limit."""
-MAX_LATE, MAX_CLAIMANTS = 100, 100
-"""Limits on unanswered offers checked per turn, and on competing frameworks checked per offer."""
+MAX_LATE, MAX_CLAIMANTS = 100, 10_000
+"""A batch stops after checking this many unanswered offers or competing frameworks; the next one continues."""
 BACKOFF_TURN_US = 1_000_000
 """Offer timeout for a framework in doubt (allocator/offer_backoff.py). For others, see `offer_patience_ms`."""
 MAX_CHECKED_AGENTS = 100
@@ -86,6 +86,9 @@ class Offers:
         """Deadlines of the timers `backoff` and `filters`, while they are set."""
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
+        #: the unanswered offers that this round of checks has not reached, and the frameworks checked in this batch
+        self._late: deque[OfferId] = deque()
+        self._claimants = 0
         #: the first two principals with a framework in this term; with only one, first offers need no checks
         self._principals: set[Principal] = set()
 
@@ -278,7 +281,11 @@ class Offers:
 
     def _take_back_late(self, ctx: Context) -> None:
         """Rescind long-unanswered offers whose resources another framework is waiting for."""
-        late = self.outstanding.expired(ctx.now_us + self.outstanding.timeout_us - BACKOFF_TURN_US, MAX_LATE)
+        table, self._claimants = self.outstanding, 0
+        due_us = ctx.now_us + table.timeout_us - BACKOFF_TURN_US
+        self._late = deque(filter(table.get, self._late)) or deque(table.expired(due_us, len(table)))
+        turns = range(min(MAX_LATE, len(self._late)))
+        late = (self._late.popleft() for _ in turns if self._claimants < MAX_CLAIMANTS)
         self._take_back(ctx, [offer_id for offer_id in late if self._is_wanted(ctx, offer_id)])
 
     def _is_wanted(self, ctx: Context, offer_id: OfferId) -> bool:
@@ -289,14 +296,15 @@ class Offers:
         holder = self.cluster.frameworks[found.framework_id]
         if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
             return True
-        return any(self._waiting(ctx, found, self.settings.offer_patience_ms, MAX_CLAIMANTS))
+        return any(self._waiting(ctx, found, self.settings.offer_patience_ms))
 
-    def _waiting(self, ctx: Context, found: Outstanding, patience_ms: int, most: int) -> Iterator[FrameworkEntry]:
+    def _waiting(self, ctx: Context, found: Outstanding, patience_ms: int) -> Iterator[FrameworkEntry]:
         """The frameworks without any offer that wait for this offer's resources, once it is `patience_ms` old."""
         claimants = getattr(self.allocator, "claimants", None)
         if claimants is None or ctx.now_us < found.expires_us - self.outstanding.timeout_us + patience_ms * 1_000:
             return
-        for other in islice(claimants(found.offer.agent_id, found.offer.resources), most):
+        for other in claimants(found.offer.agent_id, found.offer.resources):
+            self._claimants += 1
             if other in self.cluster.frameworks and not self.outstanding.count_of(other):
                 yield self.cluster.frameworks[other]
 
@@ -312,9 +320,7 @@ class Offers:
             patience_ms = self.backoff.first_patience_ms(found.framework_id, least_ms, most_ms)
             if patience_ms >= most_ms:
                 continue  # the usual rule applies
-            # All of that principal's own frameworks may come first.
-            waiting = self._waiting(ctx, found, patience_ms, len(self.cluster.frameworks))
-            if any(other.info.principal != principal for other in waiting):
+            if any(other.info.principal != principal for other in self._waiting(ctx, found, patience_ms)):
                 self._pause_new_frameworks(ctx, principal)
             else:
                 self._first_offers.append(found.offer.offer_id)

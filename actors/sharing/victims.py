@@ -47,7 +47,7 @@ class Holding(NamedTuple):
 class Site:
     """One agent in a plan. `holdings` are the possible victims, in the order in which they are chosen."""
 
-    __slots__ = ("claimed", "free", "holdings", "is_unwanted", "pool", "reserved", "tasks", "victims")
+    __slots__ = ("claimed", "free", "holdings", "is_unwanted", "pool", "reserved", "taken", "tasks", "victims")
 
     def __init__(
         self, pool: AgentPool, free: Vector, unreserved: Vector, holdings: list[Holding], is_unwanted: bool
@@ -63,6 +63,8 @@ class Site:
         self.tasks = 0
         self.claimed: Vector = (0,) * len(free)
         """The number and the resources of the waiting tasks that the plan puts here."""
+        self.taken = self.claimed
+        """By how much the plan changes the unreserved resources that the framework's top-level role holds here."""
 
 
 class Need(NamedTuple):
@@ -84,6 +86,8 @@ class Planner:
         """Whether a task would have been a victim but for its protection."""
         self._charges: list[tuple[Account, Vector]] = []
         self._planned = state.kinds.zero
+        self._filling: set[AgentPool] = set()
+        """The agents with tasks of the plan that the client's top-level role would fill (filled_hosts.py)."""
         self._level: Account | None = None
         """The account whose guarantee covers the task that is being placed."""
         meters = () if client.account is None else (one for meter in client.account.meters for one in meter.chain)
@@ -134,10 +138,10 @@ class Planner:
         yield from ((site, False) for site in sites if not site.is_unwanted)
         self._level, costs = self._guaranteeing(shape), {}
         for site in sites:
-            mark, before = len(self._charges), (site.free, site.reserved)
+            mark, before = len(self._charges), (site.free, site.reserved, site.taken)
             victims = self._choose(site, shape)
             self._take_back(mark)
-            site.free, site.reserved = before
+            site.free, site.reserved, site.taken = before
             if victims is not None:
                 costs[site] = (site.is_unwanted, *self._cost(victims))
         yield from ((site, True) for site in sorted(costs, key=costs.__getitem__))
@@ -165,6 +169,10 @@ class Planner:
         self._planned = tuple(map(add, self._planned, shape))
         site.free, site.reserved = tuple(map(sub, site.free, shape)), tuple(map(sub, site.reserved, reserved))
         site.claimed, site.tasks = tuple(map(add, site.claimed, shape)), site.tasks + 1
+        if (filled := self._state.filled) is not None:
+            site.taken = tuple(map(add, site.taken, map(sub, shape, reserved)))
+            if min(filled.room_after(self._client.top_role, site.pool, site.taken).values(), default=0) < 0:
+                self._filling.add(site.pool)
         return True
 
     def _choose(self, site: Site, shape: Vector) -> list[Holding] | None:
@@ -193,6 +201,11 @@ class Planner:
         """The kinds of which the agent, or the quotas, have too little for one more task."""
         account = self._client.account
         room = shape if account is None else account.room(self._state.kinds.zero)
+        filled, team = self._state.filled, self._client.top_role
+        if filled is not None and not filled.may_fill(team, site.pool, self._filling):
+            left = filled.room_after(team, site.pool, site.taken)
+            if min(left.values(), default=0) >= 0:  # otherwise it fills the agent already
+                room = [min(amount, left.get(place, amount)) for place, amount in enumerate(room)]
         return [
             place
             for place, amount in enumerate(shape)
@@ -204,6 +217,8 @@ class Planner:
         reserved = map(sub, holding.usable, holding.unreserved)
         site.reserved = tuple(free + sign * more for free, more in zip(site.reserved, reserved, strict=True))
         self._charge(holding.client, tuple(-sign * amount for amount in holding.unreserved))
+        if self._state.filled is not None and holding.client.top_role == self._client.top_role:
+            site.taken = tuple(held - sign * less for held, less in zip(site.taken, holding.unreserved, strict=True))
 
     def _charge(self, client: RoleMember, vector: Vector) -> None:
         if client.account is not None:

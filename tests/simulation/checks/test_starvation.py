@@ -12,6 +12,7 @@ from mesos_actor.actors.allocator.idle_offers import IdleOffers
 from mesos_actor.actors.allocator.policy import policy_of
 from mesos_actor.actors.allocator.quota_book import QuotaBook
 from mesos_actor.actors.framework import Framework, command_task
+from mesos_actor.actors.master_parts import offers as offers_part
 from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.actors.schedulers.specs import service_spec
 from mesos_actor.actors.sharing.preemption import Preemption
@@ -252,6 +253,22 @@ def test_a_framework_that_revives_gets_an_old_unanswered_offer_with_the_next_bat
     sim.until(lambda: sleeper.offer_count == 2, seconds + 1.5)
 
 
+@pytest.mark.parametrize("bound", ["MAX_LATE", "MAX_CLAIMANTS"])
+def test_other_late_offers_and_claimants_hide_no_waiting_framework(monkeypatch: pytest.MonkeyPatch, bound: str) -> None:
+    monkeypatch.setattr(offers_part, bound, 1)
+    sim = cluster(agents=1, resources="cpus:64;mem:32000")
+    large = submit(sim, 1, 999, cpus=64, mem=32_000)  # so its role is the last claimant
+    sim.until(lambda: running(large) == 1)
+    for _ in range(2):
+        sim.add_agent("cpus:1;mem:1024")
+    sim.add_framework(lambda: Dawdler(99, "launch"))
+    sim.run(2)
+    sim.add_agent("cpus:4;mem:1024")
+    sim.run(2)
+    assert len(sim.leader.offers) >= 3
+    assert outcome(sim, submit(sim, 1, 0.1, cpus=4), 15) == "finished"
+
+
 # -- the default limit
 
 
@@ -294,6 +311,37 @@ def complementary_shapes_leave_a_host(agents: int = 4, **group: Any) -> None:
 @pytest.mark.parametrize(("agents", "group"), [(2, {}), (4, {"gang": True})])
 def test_complementary_shapes_leave_a_host(agents: int, group: dict[str, Any]) -> None:
     complementary_shapes_leave_a_host(agents, **group)
+
+
+def one_filled_host_of_two() -> SimCluster:
+    """The team `lab` fills host0 with a task of priority 0, and so may not fill host1."""
+    sim = among_teams(2, demand_patience_ms=1_000)
+    first = submit(sim, 1, 999, "lab", by="eve", cpus=0.1, mem=900, constraints=["hostname==host0"])
+    sim.until(lambda: running(first) == 1)
+    return sim
+
+
+def test_a_priority_preempts_nothing_on_a_host_that_its_role_may_not_fill() -> None:
+    sim = one_filled_host_of_two()
+    low = submit(sim, 1, 999, "lab", by="eve", constraints=["hostname==host1"])
+    sim.until(lambda: running(low) == 1)
+    submit(sim, 1, 1, "lab", 5, "eve", cpus=4, constraints=["hostname==host1"])
+    sim.run(5)
+    assert preempted(low) == 0
+
+
+def test_a_priority_preempts_on_the_filled_host_although_another_is_free() -> None:
+    sim = one_filled_host_of_two()
+    assert outcome(sim, submit(sim, 1, 0.1, "lab", 5, "eve", cpus=4), 5) == "finished"
+
+
+def test_a_team_holds_no_host_that_it_may_not_fill() -> None:
+    sim = one_filled_host_of_two()
+    submit(sim, 999, 0.3, "web", by="wendy", max_running=1, constraints=["hostname==host1"])
+    submit(sim, 1, 1, "lab", by="eve", cpus=4, constraints=["hostname==host1"])
+    for _ in range(20):
+        sim.run(0.5)
+        assert not holders(sim)
 
 
 def test_a_new_leader_applies_the_default_limit() -> None:

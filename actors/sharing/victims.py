@@ -63,7 +63,7 @@ class Site:
         self.tasks = 0
         self.claimed: Vector = (0,) * len(free)
         """The number and the resources of the waiting tasks that the plan puts here."""
-        self.taken = self.claimed
+        self.taken: Vector = self.claimed
         """By how much the plan changes the unreserved resources that the framework's top-level role holds here."""
 
 

@@ -122,7 +122,7 @@ class Tasks:
                 self._reports.drop_once(
                     ctx, master, framework_id, task.task_id, Reason.TASK_INVALID, problem, TaskState.ERROR
                 )
-            elif first != task.task_id and access.enforced and (why := self._lack_of_room(ctx, framework, task)):
+            elif first != task.task_id and (why := self._lack_of_room(ctx, framework, task)):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
             elif first != task.task_id:
                 self._queues.add(ctx, message, first, task)
@@ -134,9 +134,7 @@ class Tasks:
             elif framework.leaving:
                 text = "The framework was removed and what it ran is being ended"
                 self._reports.drop_once(ctx, master, framework_id, task.task_id, Reason.FRAMEWORK_REMOVED, text)
-            elif (access.enforced or self._workload.run_count >= self._max_tasks) and (
-                why := self._lack_of_room(ctx, framework, task)
-            ):
+            elif why := self._lack_of_room(ctx, framework, task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
             elif not self._keeps_limits and _has_limits(task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
@@ -159,10 +157,12 @@ class Tasks:
 
     def _lack_of_room(self, ctx: Context, framework: HostedFramework, task: Task) -> str:
         """Why the agent cannot keep another task of this framework; empty if it can."""
-        principal, count = framework.info.principal, self._workload.run_count + len(self._workload.queued_bytes)
-        if 2 * count >= self._max_tasks and self._workload.is_full_for(principal, self._max_tasks):
+        workload, principal, most = self._workload, framework.info.principal, self._max_tasks
+        count, is_shared = workload.run_count + len(self._queues.waiting), workload.access.enforced
+        if count >= most or (is_shared and 2 * count >= most and workload.is_full_for(principal, most)):
             return f"The agent holds {count} tasks already (max_tasks)"
-        return "" if self._reports.retained.admits_task(principal, task, ctx.now_us) else TOO_MUCH_RETAINED
+        is_admitted = not is_shared or self._reports.retained.admits_task(principal, task, ctx.now_us)
+        return "" if is_admitted else TOO_MUCH_RETAINED
 
     def _framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
         """The framework, with its newest info."""

@@ -24,6 +24,7 @@ from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.ownership import EVICTORS
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal
+from mesos_actor.protocol.validation.task_queue import is_queue_drop
 
 INDEX = "MESOS_ACTOR_INDEX"
 """The environment variable that holds an instance's index."""
@@ -245,7 +246,10 @@ class BatchState(BatchOrder):
             self._came_back(status)
             return False
         record, group, failure = self.instances[instance], self.groups[instance[0]], self.failure
-        was_queued = group.queues is not None and status.task_id in group.queues.queued
+        # After a restart, only the reason says that the task was queued.
+        was_queued = is_queue_drop(status.state, status.reason) or (
+            group.queues is not None and status.task_id in group.queues.queued
+        )
         if group.queues is not None:
             group.queues.note(status, now_s)
         if status.state is TaskState.FINISHED:

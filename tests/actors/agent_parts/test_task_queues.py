@@ -282,3 +282,9 @@ def test_the_ports_of_a_queue_count_once_towards_its_teams_share() -> None:
     sim.run(2)
 
     assert [one.state for one in mine.statuses if one.state in TERMINAL] == ["FINISHED", "FINISHED"]
+
+
+def test_queued_tasks_count_towards_the_agents_max_tasks() -> None:
+    sim, owner = begun(queue(*[SHORT] * 5), agent={"max_tasks": 3})
+
+    assert ends(sim, owner) == ["FINISHED"] * 3 + ["DROPPED"] * 2

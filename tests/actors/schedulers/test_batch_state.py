@@ -18,6 +18,7 @@ from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from mesos_actor.protocol.validation.rules import task_error
+from mesos_actor.protocol.validation.task_queue import DROP_REASON
 
 
 def offer(text: str = "cpus:4;mem:1024;ports:[100-199]", attributes: str = "") -> Offer:
@@ -360,3 +361,12 @@ def test_a_failure_that_is_reported_again_after_a_restart_counts_once() -> None:
     after.note(status(task.task_id, TaskState.FAILED))
 
     assert [task.task_id for task in after.place(offer())] == ["t.0.1"]
+
+
+def test_a_dropped_queue_is_no_loss_also_if_another_scheduler_has_launched_it() -> None:
+    batch = state({"name": "t"})
+    for _ in range(MAX_LOSSES + 1):
+        (task,) = batch.place(offer())
+        batch.note(status(task, TaskState.DROPPED, reason=DROP_REASON))
+
+    assert batch.waiting() and not batch.failure

@@ -90,7 +90,9 @@ class Bench:
         self.verdicts.put(succeeds)
         job = self.watcher.sync._job
         assert job is not None
+        deadline_s = time.monotonic() + PATIENCE_S
         while self.held.empty() and job.running.locked():
+            assert time.monotonic() < deadline_s, f"the job neither ended nor made another call after {name}"
             time.sleep(0.001)
         self.end()
         self.check_crashes()

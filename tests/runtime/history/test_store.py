@@ -140,13 +140,19 @@ def test_a_wrong_name_or_cursor_is_refused(db: sqlite3.Connection, fields: dict[
         read(db, "usage", **fields)
 
 
-@pytest.mark.parametrize("flood", ["tasks", "frameworks"])
+@pytest.mark.parametrize("flood", ["tasks", "frameworks", "usage", "unended"])
 def test_a_full_store_gives_up_the_rows_of_the_team_that_has_most(db: sqlite3.Connection, flood: str) -> None:
     store, long = HistoryStore(db, "s", 0), "x" * 900
     store.merge([HistoryRows(tuple(task(number, role="ads") for number in range(300)))])
     tasks = tuple(task(-1 - number, day=2, role=f"lab/{number}", message=long) for number in range(250))
     frameworks = tuple(FrameworkHistory(f"f{n}", role=f"lab lab/{n}", outcome=long, ended_us=1) for n in range(250))
-    store.merge([HistoryRows(tasks) if flood == "tasks" else HistoryRows(frameworks=frameworks)])
+    floods = {
+        "tasks": HistoryRows(tasks),
+        "frameworks": HistoryRows(frameworks=frameworks),
+        "usage": HistoryRows(usage=tuple(UsageHistory(2, "eve", f"lab/{n}{long[:400]}", "a") for n in range(250))),
+        "unended": HistoryRows(tuple(replace(one, ended_us=0) for one in tasks)),
+    }
+    store.merge([floods[flood]])
     max_bytes = store.size_bytes * 2 // 3
     while store.prune(0, max_bytes):
         pass

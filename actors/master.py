@@ -22,15 +22,14 @@ from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
 from mesos_actor.actors.master_parts.tables.term_facts import TermFacts
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.access import NOTHING
 from mesos_actor.protocol.errors import InternalError
-from mesos_actor.protocol.ids import Address, MasterId, Node, Term, address
+from mesos_actor.protocol.ids import Address, MasterId, Node, Principal, Term, address
 from mesos_actor.protocol.messages.access import OrderServed
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Leader, WhoLeads
+from mesos_actor.protocol.messages.clients import Leader, OnBehalf, WhoLeads
 from mesos_actor.protocol.messages.registry import Following, Leading, ProposalRefused
 from mesos_actor.protocol.messages.reload import ApplySettings, KeysChanged
-from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.scheduler import Refused, Subscribe
 from mesos_actor.protocol.ownership import id_key
 from mesos_actor.protocol.senders import Sender
 
@@ -95,12 +94,24 @@ class Master(Actor):
     def allocator(self) -> Allocator:
         return self._make_allocator() if self.leadership is None else self.leadership.tables.allocator
 
-    def team_of(self, principal: str) -> str:
-        """The team whose share of the leader's time the principal uses (transport/stalls.py). Empty unless this master
-        leads several teams, and for a principal without a rule or with the right `all`."""
-        if self.leadership is None or (access := self.leadership.cluster.access).team_count < 2:
-            return ""
-        return "" if access.has(principal, "all") or access.grant(principal) is NOTHING else access.home_of(principal)
+    # -- for the transport, which limits each team's share of the time (transport.Teams)
+
+    def has_teams(self) -> bool:
+        """Whether this master leads several teams."""
+        return self.leadership is not None and self.leadership.cluster.access.team_count > 1
+
+    def team_of(self, principal: Principal) -> str:
+        """`Access.timed_team`; empty if this master does not lead."""
+        return "" if self.leadership is None else self.leadership.cluster.access.timed_team(principal)
+
+    def client_of(self, sender: Address, message: Message) -> Principal:
+        """The principal for which a holder of the cluster's key sends `message`; empty if there is none."""
+        if isinstance(message, OnBehalf):
+            return message.principal
+        if isinstance(message, Subscribe):
+            return message.info.principal
+        framework = None if self.leadership is None else self.leadership.cluster.framework_at.get(sender)
+        return Principal("") if framework is None else framework.info.principal
 
     # -- who leads
 

@@ -4,24 +4,33 @@
 
 As `attacks.py`, with one master and an enforced access table. The attacking team has four keys, and sends over two
 connections of each. `hoard` launches real tasks of custom executors with the largest labels and data, and acknowledges
-nothing; the master's memory must level off near `max_memory_bytes_per_team` (256 MiB).
+nothing; the master's memory must level off near `max_memory_bytes_per_team` (256 MiB). `queries` sends short
+requests. The attacks `http-*` go through the gateway, and the other team's calls to it are timed too.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import http.client
 import itertools
+import json
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
 
 import attacks
 from costly_clients import PAUSE_S, Speaker
+from gateway import SCHEDULER, next_event
 from local_cluster import local_cluster, memory_mib, quiet
 
-from mesos_actor.protocol.ids import ExecutorId, FrameworkId, OfferId, Role, TaskId
+from mesos_actor.apps.gateway.credentials import create_secret
+from mesos_actor.protocol.ids import ExecutorId, FrameworkId, OfferId, OperationId, Role, TaskId
+from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.scheduler import Accept, Offers, Subscribed, Suppress
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Filters, Launch, Task
 from mesos_actor.protocol.resources.bundle import Resources
@@ -65,6 +74,49 @@ def hoard(where: str, key_dir: str) -> None:
                 speaker.say(Accept(framework, (offer.offer_id,), (Launch(tasks),), Filters(0)))
 
 
+def queries(where: str, key_dir: str) -> None:
+    """Keep 32 queries of the status unanswered."""
+    speaker = Speaker(where, key_dir)
+    for _ in range(32):
+        speaker.say(Query(OperationId("q"), "status"))
+    for _ in speaker.hear(60):
+        speaker.say(Query(OperationId("q"), "status"))
+
+
+def post(where: str, key_dir: str, path: str, body: str, stream_id: str = "") -> http.client.HTTPResponse:
+    """Send a call with the secret in `key_dir`, on a new connection."""
+    headers = {"Authorization": f"Bearer {Path(key_dir, 'secret').read_text()}", "Content-Type": "application/json"}
+    connection = http.client.HTTPConnection(where, timeout=600)
+    connection.request("POST", path, body, headers | ({"Mesos-Stream-Id": stream_id} if stream_id else {}))
+    if (response := connection.getresponse()).status not in (200, 202, 503):
+        sys.exit(f"{path}: {response.status} {response.read()!r}")
+    return response
+
+
+def _http_reconciles(count: int) -> Attack:
+    def attack(where: str, key_dir: str) -> None:
+        subscribe = {"framework_info": {"user": "", "name": "costly", "role": "lab"}, "suppressed_roles": ["lab"]}
+        stream = post(where, key_dir, SCHEDULER, json.dumps({"type": "SUBSCRIBE", "subscribe": subscribe}))
+        call = {"type": "RECONCILE", "framework_id": next_event(stream, "SUBSCRIBED")["framework_id"]}
+        body = json.dumps(call | {"reconcile": {"tasks": [{"task_id": {"value": f"t{n}"}} for n in range(count)]}})
+        threading.Thread(target=lambda: all(iter(stream.read1, b""))).start()
+        while True:
+            post(where, key_dir, SCHEDULER, body, stream.headers["Mesos-Stream-Id"]).read()
+
+    return attack
+
+
+def tell_http_waits(where: str, key_dir: str, seconds: float) -> None:
+    """Time calls to the gateway for `seconds`, and print a line."""
+    waits_s, over_s = [], time.monotonic() + seconds
+    while (began_s := time.monotonic()) < over_s:
+        post(where, key_dir, "/api/v1", '{"type": "GET_HEALTH"}').read()
+        waits_s.append(time.monotonic() - began_s)
+        time.sleep(attacks.ASK_EVERY_S)
+    p50, p99 = (attacks.percentile(waits_s, share) * 1e3 for share in (0.5, 0.99))
+    print(f"    HTTP call {p50:.1f} ms, p99 {p99:.1f} ms (of {len(waits_s)})", flush=True)
+
+
 def _with_all_keys(attack: Attack) -> Callable[[attacks.Scene], None]:
     def run(scene: attacks.Scene) -> None:
         where = scene.leader
@@ -75,12 +127,20 @@ def _with_all_keys(attack: Attack) -> Callable[[attacks.Scene], None]:
     return run
 
 
-ATTACKS = {"many-tasks": _launches(10_000, 0), "large-tasks": _launches(4, 200_000), "hoard": hoard}
+ATTACKS = {
+    "many-tasks": _launches(10_000, 0),
+    "large-tasks": _launches(4, 200_000),
+    "hoard": hoard,
+    "queries": queries,
+    "http-small": _http_reconciles(100),
+    "http-large": _http_reconciles(10_000),
+}
 
 
 def attacked(name: str, seconds: float) -> bool:
     """Measure one attack on a new cluster, where the team is not paused yet. Returns whether the master survived."""
-    with local_cluster() as cluster:
+    is_http = name.startswith("http-")
+    with local_cluster(options=("--http", "on") if is_http else ()) as cluster, ProcessPoolExecutor(1) as pool:
         cluster.add_agent("agent", "cpus:16;mem:8192;disk:4096")
         alice, eve, *_ = (attacks.client_key(cluster, key) for key in ("alice", *KEYS))
         for team, members, roles in (("@ads", "alice", "ads,*"), ("@lab", ",".join(KEYS), "lab")):
@@ -88,11 +148,21 @@ def attacked(name: str, seconds: float) -> bool:
             where = ("--masters", cluster.masters, "--key-dir", cluster.key_dir)
             command = (sys.executable, "-m", "mesos_actor", "access", "set", *rule, *where)
             subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        for key in ("alice", *KEYS) if is_http else ():
+            Path(alice.removesuffix("alice") + key, "secret").write_text(
+                create_secret(cluster.key_dir / "authorized", key)
+            )
         alone = asyncio.run(attacks.measure(cluster, alice, min(3, seconds)))
         attacks.tell("alone", alone)
         print(f"    memory of a master {memory_mib(cluster.pids['master'], 'Rss'):.0f} MiB", flush=True)
         scene = attacks.Scene(cluster.masters, eve)
-        return attacks.attacked(cluster, name, scene, alice, seconds, alone)
+        if is_http:
+            tell_http_waits(cluster.masters, alice, min(3, seconds))
+        probe = pool.submit(tell_http_waits, cluster.masters, alice, seconds) if is_http else None
+        has_survived = attacks.attacked(cluster, name, scene, alice, seconds, alone)
+        if probe is not None:
+            probe.result()
+        return has_survived
 
 
 def main() -> int:

@@ -95,6 +95,13 @@ class Access:
         first top-level role other than `*`. Without one, the principal itself."""
         return self._teams.get(principal, principal)
 
+    def timed_team(self, principal: str) -> str:
+        """The team whose share of the leader's and the gateways' time the principal uses. Empty unless there are
+        several teams, and for a principal without a rule or with the right `all`."""
+        if self.team_count < 2 or principal not in self._grants or self.has(principal, "all"):
+            return ""
+        return self.home_of(principal)
+
     def teammates(self, principal: str) -> Sequence[Principal]:
         """The principals with the same `home_of`, including `principal`. They share the limits for each principal."""
         return self._members.get(self.home_of(principal)) or (Principal(principal),)

@@ -27,8 +27,8 @@ from mesos_actor.runtime.actor_system import LOCAL, ActorSystem, Cell
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.runtime.timers import Timers
-from mesos_actor.transport.stalls import LONG_STEP_NS
-from mesos_actor.transport.transport import Regulated, Transport
+from mesos_actor.transport.clock import work_ns
+from mesos_actor.transport.transport import Meter, Regulated, Transport
 
 Arguments = TypeVarTuple("Arguments")
 
@@ -101,8 +101,10 @@ class MessageLoop(ActorSystem):
         self.transport: Transport | None = None
         #: the transport, if it supports backpressure
         self._regulated: Regulated | None = None
-        #: a handler that takes longer is logged, or charged to its sender
-        self._long_ns = min(LONG_STEP_NS, settings.slow_handler_ms * 1_000_000)
+        self.meter: Meter | None = None
+        """Is told the CPU time of teams' messages. Unless it is set before the start, a Regulated transport is."""
+        #: a handler that takes longer is logged
+        self._long_ns = settings.slow_handler_ms * 1_000_000
         self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
         self._seeds = random.SystemRandom()
         self._timers = Timers()
@@ -212,6 +214,8 @@ class MessageLoop(ActorSystem):
         offset_us = self._offset_us
         started_ns = monotonic_ns()
         count = min(self.settings.turn_messages, len(inbox))
+        meter = self.meter if self.meter is not None and self.meter.has_teams() else None
+        payer, before_ns = "", 0
         for _ in range(count):
             target, sender, principal, cause, message = inbox.popleft()
             if not isinstance(target, Cell):
@@ -225,6 +229,8 @@ class MessageLoop(ActorSystem):
             ctx.principal = principal
             ctx.cause = cause
             ctx.now_us = started_ns // 1_000 + offset_us
+            if meter is not None and (payer := meter.payer_of(target.address, sender, principal, message)):
+                before_ns = work_ns()
             try:
                 actor.on_message(ctx, sender, message)
                 effects = ctx.effects
@@ -241,11 +247,11 @@ class MessageLoop(ActorSystem):
                 self._crashed(target, error)
                 if not self._running:
                     break
+            if payer and meter is not None:
+                meter.charge(node_of(sender), payer, work_ns() - before_ns)
             ended_ns = monotonic_ns()
             if ended_ns - started_ns > slow_ns:
                 self._check_slow(target, type(message).__name__, ended_ns - started_ns)
-                if self._regulated is not None:
-                    self._regulated.charge(node_of(sender), principal, ended_ns - started_ns)
             started_ns = ended_ns
         if count and not inbox and not self._stopping:
             self._fire_due()  # so that an update and the offer of the freed resources leave in one frame

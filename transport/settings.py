@@ -61,7 +61,7 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Inbound connections; further ones are refused. Capped at three quarters of the descriptor limit, to leave
     descriptors for connections that have not authenticated yet."""
     max_client_connections: int = 4_096
-    """Connections per client key, over all processes that use it; further ones are refused. Capped at half of all."""
+    """Connections per client key, or to a master per team; further ones are refused. Capped at half of all."""
     backlog: int = 4_096
     """Connections that the kernel queues until ZeroMQ accepts them (also capped by net.core.somaxconn). Thousands of
     agents may reconnect at once."""

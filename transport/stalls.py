@@ -1,34 +1,55 @@
-"""Limits the share of time for which one team's messages may stall a process. Pure.
+"""Limits the share of a process's time that one team's messages may take. Pure.
 
-A **stall** is the time beyond `LONG_STEP_NS` of one step: reading a frame, decoding messages, or handling one.
-Taking turns does not help against stalls: a command needs dozens of round trips, and each would wait for one stall.
-So a team that causes them is paused, also while nobody else has a message waiting.
+A **step** is reading a long frame, decoding messages, or handling one. It is measured in CPU time, so that a loaded
+host pauses nobody. Taking turns is fair only by the number of messages, so a team is also paused by two rules:
+
+- A **stall** is the time beyond `LONG_STEP_NS` of one step. A command needs dozens of round trips, and each would wait
+  for one stall. So a team that causes them is paused, also while nobody else has a message waiting.
+- While another team is active, a team's steps get at most half of the time. Turns give it no more against a busy team.
 """
 
 from __future__ import annotations
 
 LONG_STEP_NS = 3_000_000
-"""Shorter steps are shared fairly by taking turns."""
 PAUSE_FACTOR = 20
 """The pause for a stall, as a multiple of its length."""
+SHARE_FACTOR = 2
+"""While another team is active, a team gets one part in this many of the time."""
+ACTIVE_US = 100_000
+"""How long a team counts as active after a step: longer than the gaps between the round trips of a command."""
 FREE_US = 2_000_000
-"""A team that has caused no stalls for this long is spared pauses of this length: one large request is not delayed."""
+"""A team that has caused no pauses for this long is spared pauses of this length: one large request is not delayed."""
 MAX_PAUSE_US = 10_000_000
-"""Limits the effect of a stall that was not the team's fault, such as a suspended host."""
+"""Limits the effect of one very long step."""
 
 
 class Stalls:
-    """The end of each team's pause."""
+    """The end of each team's pause. Steps longer than `long_step_ns` are stalls."""
 
-    def __init__(self) -> None:
-        self._until_us: dict[str, int] = {}
+    def __init__(self, long_step_ns: int = LONG_STEP_NS) -> None:
+        self._long_step_ns = long_step_ns
+        # One for each rule, so that a busy team keeps its allowance for a large request.
+        self._stall_until_us: dict[str, int] = {}
+        self._share_until_us: dict[str, int] = {}
+        self._latest_team = ""
+        #: The time of the latest step, and of the latest step of another team than `_latest_team`.
+        self._latest_us = self._other_us = -ACTIVE_US
 
     def charge(self, team: str, took_ns: int, now_us: int) -> None:
         """Count a step of `took_ns` that has just ended."""
-        since_us = max(self._until_us.get(team, now_us - FREE_US), now_us - FREE_US)
-        pause_us = PAUSE_FACTOR * max(0, took_ns - LONG_STEP_NS) // 1_000
-        self._until_us[team] = min(since_us + pause_us, now_us + MAX_PAUSE_US)
+        if team != self._latest_team:
+            self._latest_team, self._other_us = team, self._latest_us
+        self._latest_us = now_us
+        if took_ns > self._long_step_ns:
+            _extend(self._stall_until_us, team, PAUSE_FACTOR * (took_ns - self._long_step_ns), now_us)
+        if now_us - self._other_us < ACTIVE_US:
+            _extend(self._share_until_us, team, SHARE_FACTOR * took_ns, now_us)
 
     def pause_us(self, team: str, now_us: int) -> int:
         """How much longer the team's messages must wait."""
-        return max(0, self._until_us.get(team, now_us) - now_us)
+        return max(now_us, self._stall_until_us.get(team, now_us), self._share_until_us.get(team, now_us)) - now_us
+
+
+def _extend(until_us: dict[str, int], team: str, pause_ns: int, now_us: int) -> None:
+    since_us = max(until_us.get(team, now_us - FREE_US), now_us - FREE_US)
+    until_us[team] = min(since_us + pause_ns // 1_000, now_us + MAX_PAUSE_US)

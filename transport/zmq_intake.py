@@ -15,10 +15,14 @@ import msgspec
 
 from mesos_actor.protocol.errors import PeerError
 from mesos_actor.protocol.ids import Address, Node, Principal, address
+from mesos_actor.protocol.messages.access import PauseTeam
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.transport.clock import work_ns
 from mesos_actor.transport.codec import Bulk, Envelope, Frame, Unreadable, packed, read_envelope
 from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_trusted
-from mesos_actor.transport.security import CLUSTER
-from mesos_actor.transport.stalls import LONG_STEP_NS, Stalls
+from mesos_actor.transport.security import ANONYMOUS, CLUSTER
+from mesos_actor.transport.stalls import Stalls
+from mesos_actor.transport.transport import Teams
 from mesos_actor.transport.zmq_links import Connection, Link
 from mesos_actor.transport.zmq_sending import SENDS_TOO_MUCH, SendingHalf
 from mesos_actor.transport.zmq_sockets import Dialled
@@ -55,8 +59,10 @@ class IntakePart(SendingHalf):
     #: Alias of `_intake.paused`, read for every frame.
     _paused: set[str]
     _stalls: Stalls
-    team_of: Callable[[Principal], str] | None = None
-    """Returns the account that a client's new links share with its team; empty if its stalls are not limited."""
+    #: (gateway, team) -> the end of the latest pause of which it was told
+    _told_until_us: dict[tuple[Node, str], int]
+    teams: Teams | None = None
+    """Set in a master's process."""
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
         """See transport.Regulated."""
@@ -90,22 +96,50 @@ class IntakePart(SendingHalf):
                 self._untold.pop(parcel.node, None)
                 self._tell_lost(parcel.node)
             else:
-                started_us = self._clock.monotonic_us()
+                team = self._team_of(parcel.principal)
+                started_ns = work_ns() if team else 0
                 self._hand_over(parcel.node, parcel.principal, envelopes)
-                self.charge(parcel.node, parcel.principal, 1_000 * (self._clock.monotonic_us() - started_us))
+                if team:
+                    self.charge(parcel.node, team, work_ns() - started_ns)
 
-    def charge(self, node: Node, principal: Principal, took_ns: int) -> None:
-        """See transport.Regulated."""
-        if took_ns <= LONG_STEP_NS or self.team_of is None or not (team := self.team_of(principal)):
-            return
-        now_us, link = self._clock.monotonic_us(), self._links.get(node)
+    # -- teams ---------------------------------------------------------------------------------------------------------
+
+    def has_teams(self) -> bool:
+        """See transport.Meter."""
+        return self.teams is not None and self.teams.has_teams()
+
+    def _team_of(self, principal: Principal) -> str:
+        return "" if self.teams is None else self.teams.team_of(principal)
+
+    def payer_of(self, to: Address, sender: Address, principal: Principal, message: Message) -> str:
+        """See transport.Meter."""
+        if self.teams is not None and principal in (CLUSTER, ANONYMOUS):
+            principal = self.teams.client_of(sender, message)
+        return principal and self._team_of(principal)
+
+    def charge(self, node: Node, team: str, took_ns: int) -> None:
+        """See transport.Meter."""
+        now_us = self._clock.monotonic_us()
         self._stalls.charge(team, took_ns, now_us)
-        # A link that is older than the access table has another account.
-        for account in sorted({team, team if link is None else link.account} - self._paused):
-            if pause_us := self._stalls.pause_us(team, now_us):
-                self._count("team_paused", team=team, pause_ms=pause_us // 1_000)
-                self._intake.pause(account)
-                self._loop.call_later(pause_us / 1e6, self._resume, account)
+        if not (pause_us := self._stalls.pause_us(team, now_us)):
+            return
+        accounts, link = {team}, self._links.get(node)
+        if link is not None and link.route is not None and link.route.is_client:
+            accounts.add(link.account)  # a link that is older than the access table has another account
+        elif link is not None:
+            self._tell_gateway(node, team, pause_us, now_us)
+        for account in sorted(accounts - self._paused):
+            self._count("team_paused", team=team, pause_ms=pause_us // 1_000)
+            self._intake.pause(account)
+            self._loop.call_later(pause_us / 1e6, self._resume, account)
+
+    def _tell_gateway(self, node: Node, team: str, pause_us: int, now_us: int) -> None:
+        """A gateway's link serves all teams, so the gateway must hold back the team's calls. It is told again when the
+        pause has doubled."""
+        if pause_us > 2 * (self._told_until_us.get((node, team), now_us) - now_us):
+            self._told_until_us = {key: end_us for key, end_us in self._told_until_us.items() if end_us > now_us}
+            self._told_until_us[node, team] = now_us + pause_us
+            self.send(address(node, "http"), "master", "", PauseTeam(team, pause_us))
 
     def _resume(self, account: str) -> None:
         if not self._closed:

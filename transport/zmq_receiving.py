@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import zmq
 
 from mesos_actor.protocol.errors import PeerError
 from mesos_actor.protocol.ids import Address, Node, Principal
+from mesos_actor.transport.clock import work_ns
 from mesos_actor.transport.codec import (
     SHORT_FRAME_BYTES,
     Batch,
@@ -60,6 +62,8 @@ class ReceivingHalf(IntakePart):
     _handshakes: Handshakes
     _max_connections: int
     _max_client_connections: int
+    teammates: Callable[[Principal], Sequence[Principal]] | None = None
+    """Returns the principals that share a client's limit on connections, including itself."""
     _making_room = False
     #: Whether `_finish_closing` is scheduled.
     _finishing = False
@@ -294,7 +298,7 @@ class ReceivingHalf(IntakePart):
             objection = REVOKED  # between its handshake and its first frame
         elif len(self._connections) >= self._max_connections:
             objection = FULL
-        elif not is_trusted(principal) and self._connections.count(principal) >= self._max_client_connections:
+        elif not is_trusted(principal) and self._team_connections(principal) >= self._max_client_connections:
             objection = TOO_MANY
         else:
             self._connections.add(connection)
@@ -306,6 +310,9 @@ class ReceivingHalf(IntakePart):
             self._unproven.append(connection)
             self._sweep_later()
         return connection
+
+    def _team_connections(self, principal: Principal) -> int:
+        return sum(map(self._connections.count, self.teammates(principal) if self.teammates else (principal,)))
 
     def _claim(self, connection: Connection) -> str:
         """Attach `connection` to its node's link. Returns the reason for refusal, or empty on success."""
@@ -326,7 +333,7 @@ class ReceivingHalf(IntakePart):
             self._lose(link, "replaced")  # the peer was started again, or opened a new epoch
             link = self._links.get(node)  # the link-loss callback may have dialled the node again
         if link is None:
-            team = self.team_of(connection.principal) if self.team_of else ""
+            team = self._team_of(connection.principal)
             account = node if is_trusted(connection.principal) else team or connection.principal
             if self._untold.get(node, account) != account:
                 return "claimed"  # our actors have not yet seen the previous owner's link end
@@ -360,9 +367,11 @@ class ReceivingHalf(IntakePart):
         self, data: bytes | memoryview, node: Node, principal: Principal, late: bool
     ) -> tuple[Frame | Bulk, list[Unreadable]] | None:
         """Like `_read`. A team's messages stay undecoded until its turn, and it is charged for the time."""
-        started_us = self._clock.monotonic_us()
-        found = self._read(data, node, late or bool(self.team_of and self.team_of(principal)))
-        self.charge(node, principal, 1_000 * (self._clock.monotonic_us() - started_us))
+        if not (team := self._team_of(principal)):
+            return self._read(data, node, late)
+        started_ns = work_ns()
+        found = self._read(data, node, late=True)
+        self.charge(node, team, work_ns() - started_ns)
         return found
 
     def _take(

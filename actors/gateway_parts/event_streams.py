@@ -40,6 +40,9 @@ HEARTBEAT_US = 15 * SECOND_US
 MAX_STREAMS = 1_000
 """At this limit a new stream closes the oldest stream of the team that has most (Mesos closes the oldest of
 all: --max_operator_event_stream_subscribers)."""
+MAX_TEAM_STREAMS = 50
+"""Among several teams, at this limit a team's new stream closes its oldest. Each stream costs a write for each event,
+for which no team is paused."""
 
 
 class EventStreams:
@@ -54,10 +57,14 @@ class EventStreams:
 
     def begin(self, ctx: Context, request: HttpRequest, writer: PartWriter, state: bytes) -> None:
         """Open a stream. `state` is the encoded GetState to which later events apply."""
+        if team := self._mirror.access.timed_team(request.principal):
+            own = [one for one, name in self._principals.items() if self._mirror.access.timed_team(name) == team]
+            if len(own) >= MAX_TEAM_STREAMS:
+                self._end(ctx, own[0])
         if len(self.open) >= MAX_STREAMS:
             teams = {one: self._mirror.access.home_of(principal) for one, principal in self._principals.items()}
             ((largest, _),) = Counter(teams.values()).most_common(1)
-            self._end(ctx, next(one for one, team in teams.items() if team == largest))
+            self._end(ctx, next(one for one, home in teams.items() if home == largest))
         self._end_outdated(ctx)
         exchange = request.exchange
         self._principals[exchange] = request.principal

@@ -52,6 +52,7 @@ from mesos_actor.runtime.work_directory import (
     location_of,
 )
 from mesos_actor.transport import descriptors
+from mesos_actor.transport.clock import FULL_COLLECTIONS
 from mesos_actor.transport.codec import build_frame_decoder
 from mesos_actor.transport.security import Keys, choose_keys, user_key_dir
 from mesos_actor.transport.settings import MASTER_TRANSPORT
@@ -330,7 +331,9 @@ class Daemon:
                 measure = functools.partial(of_leader, runtime, registry, history)
                 made = MeteredMaster(settings, lambda: TimedAllocator(share_permille), measure, keeps_history)
             made.cluster_keys = lambda: self._sealing_keys
-            self._transport().team_of = made.team_of
+            self._transport().teams = made
+            # A follower has the table too, and must keep room for the connections of its next term.
+            self._transport().teammates = lambda name: registry.replica.machine.state.access.teammates(name)
             return made
 
         runtime.add_port("registry", registry)
@@ -435,6 +438,7 @@ class Daemon:
                 # Imported objects are never freed and reference counting frees messages, so collect rarely.
                 gc.freeze()
                 gc.set_threshold(GC_AFTER)
+                gc.callbacks.append(FULL_COLLECTIONS)
                 await runtime.wait()
             finally:
                 await runtime.stop()

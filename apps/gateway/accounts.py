@@ -1,4 +1,5 @@
-"""Limits on the connections and the memory of each HTTP principal. Unauthenticated clients share one account."""
+"""Limits on the connections and the memory of each HTTP principal. The principals of a team share one account,
+and so do unauthenticated clients."""
 
 from __future__ import annotations
 

@@ -372,7 +372,7 @@ class HttpConnection(asyncio.Protocol):
         current, self._current = self._current, None
         self._streams = False
         if self._waiting and self._queue is not None:
-            self._queue.discard(self._waiting[0].principal, self._take_next)
+            self._queue.discard(self._take_next)
         self._waiting.clear()
         self._reading, self._waiting_bytes = None, 0
         if current is not None and current.exchange:

@@ -16,6 +16,7 @@ from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal, local
+from mesos_actor.protocol.messages.access import PauseTeam
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
 from mesos_actor.protocol.ports import Outlet
@@ -28,7 +29,11 @@ REVIEW_S = 2.0
 MAX_HANDSHAKES = 256
 """Unfinished TLS handshakes. A further one ends the oldest."""
 HANDSHAKE_TIMEOUT_S = 10.0
-ACCEPTS: Mapping[type[Message], Sender] = {HttpResponse: Sender.PORT, HttpChunks: Sender.PORT}
+ACCEPTS: Mapping[type[Message], Sender] = {
+    HttpResponse: Sender.PORT,
+    HttpChunks: Sender.PORT,
+    PauseTeam: Sender.KEY_HOLDER,
+}
 
 Authenticate = Callable[[Mapping[str, str], HttpConnection], Principal]
 """Returns the principal for a request's headers and connection; empty if credentials are missing or wrong."""
@@ -120,6 +125,8 @@ class HttpServer:
                 if message.last:
                     del self._connections[message.exchange]
                 connection.write(message.chunks, message.last)
+        elif isinstance(message, PauseTeam) and self._queue is not None:
+            self._queue.pause(message.team, message.pause_us / 1e6)
 
     def on_flush(self) -> None:
         """Do nothing: responses are written immediately."""
@@ -164,7 +171,8 @@ class HttpServer:
             if header and principal:
                 self._verified_headers[connection] = (header, principal)
         if principal:
-            self._accounts.assign(connection, principal)
+            account = principal if self._queue is None else Principal(self._queue.account_of(principal))
+            self._accounts.assign(connection, account)
         return principal
 
     def grown(self, connection: HttpConnection) -> None:

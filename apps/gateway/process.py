@@ -19,6 +19,7 @@ from mesos_actor.apps.gateway.host import HostLoadPort
 from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.apps.gateway.sasl import SaslServer
 from mesos_actor.apps.gateway.supervisor import GatewayConfig
+from mesos_actor.apps.gateway.team_meter import TeamMeter
 from mesos_actor.apps.gateway.tls import Tls, turn_away
 from mesos_actor.apps.page.files import page_files
 from mesos_actor.apps.port_sharing.accepted import accepted_sockets
@@ -28,6 +29,7 @@ from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.runtime.session import dialling
 from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.transport.clock import FULL_COLLECTIONS
 from mesos_actor.transport.security import load_keys
 
 WARM_UP_S, WARM_UP_POLL_S = 2.0, 0.01
@@ -45,7 +47,6 @@ class Gateway:
         authorized = Path(config.authorized) if config.authorized else None
         self._keys = None if authorized is None else load_keys(authorized.parent)
         hostnames = (config.hostname, *(host_and_port("masters", one)[0] for one in config.masters))
-        self._server = SaslServer(Credentials(authorized, config.trust, hostnames))
         self._tls = None
         if authorized is not None and config.tls != "off":
             self._tls = Tls(authorized.parent, required=config.tls == "on", report_bad=self._report_tls)
@@ -57,6 +58,8 @@ class Gateway:
                 page_files=page_files(),
             )
         )
+        self._meter = TeamMeter(self._actor)
+        self._server = SaslServer(Credentials(authorized, config.trust, hostnames), self._meter.queue)
 
     def _report_tls(self, error: MesosActorError) -> None:
         self._log.event("warning", "certificate_unusable", {"text": f"{error}; the previous one stays in use"})
@@ -69,6 +72,7 @@ class Gateway:
         """Serve until the master exits. Raises MesosActorError or OSError if the gateway cannot continue."""
         # A failed actor ends the process: a restarted one would not know the open streams, whose clients would hang.
         runtime = Runtime(transport=dialling(self._keys, self._log), log=self._log, supervisor=Supervisor(intensity=0))
+        runtime.meter = self._meter
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: self._measure(runtime)))
         runtime.add_port("libprocess", LibprocessPort())
@@ -122,6 +126,7 @@ def main() -> int:
     log = Log(json=config.log_json, level=config.log_level)
     gc.freeze()
     gc.set_threshold(GC_AFTER)
+    gc.callbacks.append(FULL_COLLECTIONS)
     try:
         asyncio.run(Gateway(config, log).run())
     except (MesosActorError, OSError) as error:

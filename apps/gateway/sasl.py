@@ -54,8 +54,8 @@ class _Exchange(msgspec.Struct):
 class SaslServer(HttpServer):
     """The HTTP server of a master's gateway. It serves SASL itself, so that no actor sees a secret."""
 
-    def __init__(self, credentials: Credentials) -> None:
-        super().__init__("", 0, self._principal_of, FairQueue())
+    def __init__(self, credentials: Credentials, queue: FairQueue | None = None) -> None:
+        super().__init__("", 0, self._principal_of, queue or FairQueue())
         self._secrets = credentials
         #: At most one for each connection, so the limits on connections also bound the connections to drivers.
         self._pending: dict[HttpConnection, _Exchange] = {}

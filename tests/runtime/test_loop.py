@@ -7,8 +7,10 @@ import os
 import random
 import signal
 import threading
+import time
 from collections.abc import Callable, Coroutine
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -547,6 +549,24 @@ def test_a_slow_handler_is_named() -> None:
             assert log.events("slow_handler")[0]["handler"] == "Ping"
             assert log.events("slow_handler")[0]["actor"] == "slow"
             assert runtime.counts["slow_handlers"] == 1
+
+    run(scenario())
+
+
+def test_a_team_is_charged_for_processor_time_and_not_for_waiting() -> None:
+    class Descheduled(Actor):
+        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+            time.sleep(0.05)
+
+    async def scenario() -> None:
+        runtime = Runtime(log=MemoryLog())
+        runtime.meter = meter = Mock(payer_of=lambda *_: "@lab")
+        runtime.spawn("a", Descheduled)
+        async with runtime:
+            runtime.post("a", ping(1))
+            await until(lambda: meter.charge.called)
+        _, team, took_ns = meter.charge.call_args.args
+        assert (team, 0 < took_ns < 25_000_000) == ("@lab", True)
 
     run(scenario())
 

@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+import gc
+import time
+
+import pytest
+
+from mesos_actor.transport.clock import FULL_COLLECTIONS, work_ns
 from mesos_actor.transport.stalls import MAX_PAUSE_US, Stalls
 
 
@@ -17,8 +23,32 @@ def test_one_large_request_is_free_and_a_stream_gets_a_small_share() -> None:
     assert 0.04 < 100 * 50_000 / now_us < 0.06
 
 
-def test_a_suspended_host_causes_only_a_bounded_pause() -> None:
+def test_a_very_long_step_causes_only_a_bounded_pause() -> None:
     stalls = Stalls()
     stalls.charge("@lab", 10**12, 0)
 
     assert stalls.pause_us("@lab", 0) == MAX_PAUSE_US
+
+
+@pytest.mark.parametrize(("others_every", "share"), [(10, 0.55), (10**9, 1.0)], ids=["beside another", "alone"])
+def test_short_steps_are_paused_only_while_another_team_is_active(others_every: int, share: float) -> None:
+    stalls, now_us = Stalls(), 0
+    for step in range(10_000):
+        if step % others_every == 0:
+            stalls.charge("@ads", 100_000, now_us)
+        now_us += 1_000
+        stalls.charge("@lab", 1_000_000, now_us)
+        now_us += stalls.pause_us("@lab", now_us)
+
+    assert 10_000 * 1_000 / now_us == pytest.approx(share, abs=0.01)
+    assert stalls.pause_us("@ads", now_us) == 0
+
+
+def test_a_full_collection_is_no_teams_work() -> None:
+    gc.callbacks.append(FULL_COLLECTIONS)
+    try:
+        before_ns, cpu_ns = work_ns(), time.thread_time_ns()
+        gc.collect()
+        assert work_ns() - before_ns < (time.thread_time_ns() - cpu_ns) / 2
+    finally:
+        gc.callbacks.remove(FULL_COLLECTIONS)

@@ -9,14 +9,17 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Principal, Term, address
+from mesos_actor.protocol.messages.access import PauseTeam
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Teardown
 from mesos_actor.transport.codec import FRAME_TARGET_MESSAGES, MAX_FRAME_MESSAGES, Batch, encode_header
 from mesos_actor.transport.intake import MESSAGE_COST_BYTES
 from mesos_actor.transport.security import CLUSTER, Keys, create_client_key, load_keys
 from mesos_actor.transport.settings import TransportSettings
+from mesos_actor.transport.stalls import MAX_PAUSE_US
 from mesos_actor.transport.zmq_receiving import ReceivingHalf
 from tests.transport.conformance import pings
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
@@ -33,6 +36,10 @@ def bob(keys: Keys, tmp_path: Path) -> Keys:
     keys.authorized.mkdir(exist_ok=True)
     (keys.authorized / "bob.pub").write_text(public)
     return load_keys(tmp_path / "bob")
+
+
+LAB = Mock(team_of=lambda principal: "@lab" if principal == "bob" else "", client_of=lambda *_: "bob")
+"""Teams of which `bob` is in `@lab`, and for whom the cluster's key speaks."""
 
 
 class Busy:
@@ -75,9 +82,9 @@ def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
     world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     master, flooder, other = world.listening(keys), world.end(bob), world.end(keys)
-    master.transport.team_of = lambda principal: "@lab" if principal == "bob" else ""
+    master.transport.teams = LAB
     connected(world, flooder, master)
-    master.transport.charge(flooder.node, Principal("bob"), 10**12)
+    master.transport.charge(flooder.node, "@lab", 10**12)
     monkeypatch.setattr(master.transport, "charge", Mock())
     flooder.send(address(master.node, "master"), Ping(Term(0)))
     world.run_until(lambda: master.transport.waiting_messages == 1)
@@ -88,12 +95,35 @@ def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
     world.run_until(lambda: len(master.delivered) == 3)
 
 
+def test_a_gateway_is_told_of_its_clients_pause_and_is_not_paused(world: ZmqWorld, keys: Keys) -> None:
+    master, gateway = world.listening(keys), world.end(keys)
+    master.transport.teams, to = LAB, address(master.node, "master")
+    connected(world, gateway, master)
+    team = master.transport.payer_of(to, address(gateway.node, "f"), CLUSTER, Ping(Term(0)))
+    for _ in range(3):
+        master.transport.charge(gateway.node, team, 10**12)
+    master.send(address(gateway.node, "gateway"), Ping(Term(0)))
+    gateway.send(to, Ping(Term(0)))
+    world.run_until(lambda: len(master.delivered) == 2 and len(gateway.delivered) >= 2)
+
+    assert [(one.actor, one.message) for one in gateway.delivered[:-1]] == [("http", PauseTeam("@lab", MAX_PAUSE_US))]
+
+
+def test_the_keys_of_a_team_share_the_limit_on_connections(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
+    master, second = world.listening(keys, settings=replace(QUICK, max_client_connections=1)), world.end(bob)
+    master.transport.teammates = lambda principal: (principal, CLUSTER)
+    connected(world, world.end(keys), master)
+    second.send(address(master.node, "master"), Ping(Term(0)))
+
+    world.run_until(lambda: master.transport.counters["refused.too-many-connections"] == 1)
+
+
 def test_a_paused_teams_long_frames_are_not_decoded_even_on_a_new_connection(
     world: ZmqWorld, keys: Keys, bob: Keys
 ) -> None:
     master, flooder = world.listening(keys), world.end(bob)
-    master.transport.team_of = lambda _: "@lab"
-    master.transport.charge(flooder.node, Principal("bob"), 10**12)
+    master.transport.teams = LAB
+    master.transport.charge(flooder.node, "@lab", 10**12)
     flooder.send(
         address(master.node, "master"), FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), bytes(99_999))
     )

@@ -15,6 +15,7 @@ from mesos_actor.actors.gateway_parts.subscriptions.http_framework import HttpFr
 from mesos_actor.actors.gateway_parts.subscriptions.live_tasks import LiveTasks
 from mesos_actor.actors.master_parts import reconciliation
 from mesos_actor.actors.master_parts.frameworks import Frameworks
+from mesos_actor.protocol.messages.scheduler import Heartbeat
 from mesos_actor.simulation.checks.gateways import settle
 from mesos_actor.simulation.cluster.gateways import JSON
 from mesos_actor.simulation.cluster.http_scheduler import HttpScheduler
@@ -22,6 +23,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SeededPlan, cluster
 from tests.actors.gateway_parts.mesos_client import Client, add_gateway
 from tests.simulation.chaos import blows, chances, strike
+from tests.simulation.checks.test_starvation import among_teams
 
 LOST_LAUNCH = 25
 """A seed with which a link drops an Accept and stays open."""
@@ -162,6 +164,24 @@ def test_a_principal_at_its_limits_does_not_affect_others(monkeypatch: pytest.Mo
     assert sorted(one.info.principal for one in client.sim.leader.cluster.frameworks.values()) == ["alice", "bob"]
     assert frameworks[-1].status == 503
     assert [stream.open for stream in streams] == [True, False, True, True]
+
+
+def test_a_teams_streams_are_bounded_and_the_leader_knows_whose_calls_it_handles(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(event_streams, "MAX_TEAM_STREAMS", 1)
+    client = Client(among_teams(0))
+    client.wait(1)
+    streams = [
+        client.gateway.request("/api/v1", b'{"type":"SUBSCRIBE"}', JSON, one) for one in ("ann", "eve", "mallory")
+    ]
+    info = {"user": "", "name": "n", "role": "lab"}
+    client.gateway.call({"type": "SUBSCRIBE", "subscribe": {"framework_info": info}}, "eve")
+    client.wait(1)
+
+    assert [stream.open for stream in streams] == [True, False, True]
+    (framework,) = client.sim.leader.cluster.frameworks.values()
+    assert client.sim.leader.client_of(framework.address, Heartbeat(framework.framework_id)) == "eve"
 
 
 @pytest.mark.parametrize("asked", ["/state", "/frameworks", "GET_STATE", "GET_EXECUTORS", "SUBSCRIBE"])

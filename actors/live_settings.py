@@ -32,6 +32,7 @@ LIVE = {
         "max_offers_per_principal",
         "max_pending_operations",
         "max_registry_bytes_per_principal",
+        "max_scheduler_processes_per_team",
         "max_tasks_per_framework",
         "max_tasks_per_principal",
         "offer_patience_ms",

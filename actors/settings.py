@@ -72,6 +72,9 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_memory_bytes_per_team: int = 256 << 20
     """With an access table: limit on the leader's memory for one team's tasks, executors and unacknowledged updates.
     Launches beyond it are DROPPED. A plain task counts about 1.5 KB. 0: no limit."""
+    max_scheduler_processes_per_team: int = 20
+    """Among several teams: limit on the processes that run one team's jobs on the leader's host, one for each key and
+    kind of job. A job that needs a further one is refused."""
     max_tasks_per_framework: int = 1_000_000
     max_completed_frameworks: int = 50
     """Limit on remembered frameworks that have ended (Mesos: --max_completed_frameworks)."""

@@ -21,7 +21,7 @@ from mesos_actor.actors.master_parts.removals import FrameworkRemovals, unknown_
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.team_bounds import role_levels_error
+from mesos_actor.actors.sharing.team_bounds import labels_error, role_levels_error
 from mesos_actor.protocol.ids import Address, FrameworkId, Node, Principal
 from mesos_actor.protocol.messages.registry import (
     AdmitFramework,
@@ -154,17 +154,17 @@ class Frameworks:
         """Why `owner` may not create this framework, or None. The roles of a retry are not counted twice."""
         if problem := self.cluster.access.framework_error(owner, info):
             return problem
-        problem = self._levels_error(subject, replace(info, principal=owner))
+        problem = self._size_error(subject, replace(info, principal=owner))
         return None if problem and self._is_admitted(owner, operation_id) else problem
 
-    def _levels_error(self, subject: Hashable, info: FrameworkInfo, old: FrameworkEntry | None = None) -> str | None:
+    def _size_error(self, subject: Hashable, info: FrameworkInfo, old: FrameworkEntry | None = None) -> str | None:
         def pending() -> Iterator[FrameworkInfo]:
             for operation in self.registry.pending.all():
                 command = operation.command.admit if isinstance(operation.command, CreateJob) else operation.command
                 if isinstance(command, AdmitFramework | UpdateFramework) and operation.subject != subject:
                     yield command.info
 
-        return role_levels_error(self.cluster, info, pending(), old)
+        return labels_error(self.cluster, info, old) or role_levels_error(self.cluster, info, pending(), old)
 
     def _is_admitted(self, owner: Principal, operation_id: str) -> bool:
         own = self.cluster.frameworks_of.get(owner, ())
@@ -218,7 +218,7 @@ class Frameworks:
         # A framework keeps the roles that its owner has lost, so that it can still watch and end its tasks.
         added = set(message.info.roles).difference(framework.info.roles)
         problem = self.cluster.access.roles_error(info.principal, sorted(added))
-        if problem := problem or self._levels_error(subject, info, framework):
+        if problem := problem or self._size_error(subject, info, framework):
             self.replies.refuse(ctx, request.sender, message, "unauthorized", problem, fatal=True)
             return
         unchanged = framework.info == info and framework.recorded_deadline_us == 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import msgspec
 
 from mesos_actor.actors.actor import Context, handles
@@ -12,7 +14,7 @@ from mesos_actor.actors.master_parts.registry_client import RegistryClient, requ
 from mesos_actor.actors.master_parts.scheduler_pools import SchedulerPools
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.protocol.ids import Address, Principal
-from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
+from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobKind, JobPage, ReadJob, SubmitJob, WriteJob
 from mesos_actor.protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.ownership import TRUSTED, id_token
@@ -77,9 +79,16 @@ class Jobs:
         no_room = self.frameworks.room_error(subject, request.principal, message.operation_id)
         if adopted is None and no_room:
             return "full", no_room
+        if problem := self.pools.room_error(request.principal, message.kind, self._pending_jobs()):
+            return "full", problem
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:
             return "full", f"Over {MAX_PENDING_BYTES} bytes of jobs of '{request.principal}' wait; submit again later"
         return None
+
+    def _pending_jobs(self) -> Iterator[tuple[Principal, JobKind]]:
+        for operation in self.registry.pending.all():
+            if isinstance(command := operation.command, CreateJob):
+                yield command.admit.info.principal, command.job.kind
 
     def _pending_bytes(self, principal: Principal) -> int:
         team = self.cluster.access.teammates(principal)

@@ -395,7 +395,8 @@ class Offers:
                 offer = outstanding.offer
                 self.outstanding.take(offer.offer_id)
                 self.idle.returned(ctx, outstanding, offer.resources)
-                framework.declined(offer.agent_id, why)
+                if framework.declined(offer.agent_id, why) and self.cluster.access.enforced:
+                    self.cluster.memory.add_decline(framework, ctx.now_us)
                 filter_us = refuse_us or (0 if offer.resources.millicpus() else LEFTOVER_REFUSE_US)
                 until_us = ctx.now_us + filter_us if filter_us else 0
                 self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)

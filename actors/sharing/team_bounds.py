@@ -21,8 +21,22 @@ from mesos_actor.protocol.validation.rules import MAX_ROLE_DEPTH
 
 MAX_EXTRA_LEVELS = 5_000
 """Levels of roles in a team's frameworks, beyond MAX_ROLE_DEPTH in each. Each level is a node in the allocator."""
+MAX_LABELS = 100
+"""Labels and capabilities of one framework. The registry limits their encoded size, and short ones take twenty times
+as much memory."""
 FREE_DEMAND_BYTES, MAX_EXTRA_DEMAND_BYTES = 2 << 10, 4 << 20
 """The encoded size of the demands that each framework may declare, and what a team's may have beyond that."""
+
+
+def labels_error(cluster: ClusterState, info: FrameworkInfo, old: FrameworkEntry | None = None) -> str | None:
+    """Why a framework of `info.principal` may not have these labels and capabilities, or None. It may keep as many as
+    it had as `old`."""
+    count, access = _objects(info), cluster.access
+    if count <= max(MAX_LABELS, _objects(old.info) if old else 0):
+        return None
+    if not access.enforced or access.has(info.principal, "all"):
+        return None
+    return f"FrameworkInfo has {count} labels and capabilities; a team's may have {MAX_LABELS} together, so use fewer"
 
 
 def role_levels_error(
@@ -91,6 +105,10 @@ def _ports(bundles: Iterable[Resources]) -> int:
 
 def _is_bounded(cluster: ClusterState, principal: Principal) -> bool:
     return cluster.access.enforced and principal not in TRUSTED
+
+
+def _objects(info: FrameworkInfo) -> int:
+    return len(info.labels) + len(info.capabilities or ())
 
 
 def _extra_levels(info: FrameworkInfo) -> int:

@@ -32,7 +32,7 @@ from mesos_actor.protocol.messages.registry import (
     SetSecret,
     SetWeight,
 )
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Acknowledge, Update
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Acknowledge, Decline, Update
 from mesos_actor.protocol.messages.secrets import PutSecret
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
@@ -210,7 +210,7 @@ class TeamsMemoryIsBounded(KnowsTheRules):
     The team's work must have begun under an enforced table and this leader: agents report older tasks."""
 
     name = "teams-memory-is-bounded"
-    looks_at = (*KnowsTheRules.looks_at, Accept, AcceptGang, Acknowledge, Update)
+    looks_at = (*KnowsTheRules.looks_at, Accept, AcceptGang, Acknowledge, Decline, Update)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
@@ -224,6 +224,7 @@ class TeamsMemoryIsBounded(KnowsTheRules):
             return
         cluster = leader.cluster
         limit_bytes, live, past = cluster.settings.max_memory_bytes_per_team, Counter[str](), Counter[str]()
+        reasons = Counter[str]()
         for one in (*cluster.frameworks.values(), *cluster.completed) if 0 < limit_bytes < MAX_CHECKED_BYTES else ():
             owner, since = one.info.principal, self.frameworks.get(one.framework_id, (0,))[0]
             if not self.is_restricted(owner, since) or self.has(owner, "all", since):
@@ -233,8 +234,11 @@ class TeamsMemoryIsBounded(KnowsTheRules):
             live[team] += sum(len(executor.info.data) for some in executors for executor in some)
             live[team] += sum(len(status.data) for task in one.tasks.values() for status in task.waiting)
             live[team] += _labels_bytes(one.tasks.values())
+            live[team] += sum(len(change[3]) for task in one.tasks.values() for change in task.history[1:-1])
+            reasons[team] += sum(map(len, list(one.declines.values())[1:]))
             past[team] += _labels_bytes(one.completed) + sum(len(name + text) for _, _, name, text in one.refusals)
-        for what, sizes, most_bytes in (("live", live, limit_bytes * 5 // 4), ("past", past, limit_bytes // 4)):
+        for what, sizes, quarters in (("live", live, 5), ("past", past, 1), ("decline", reasons, 1)):
+            most_bytes = limit_bytes * quarters // 4
             for team, size_bytes in sizes.items():
                 if size_bytes > most_bytes:
                     self.fail(f"the leader keeps {size_bytes} bytes of {what} data of {team!r}, above {most_bytes}")

@@ -353,6 +353,8 @@ class ClusterState:
             complete(task.history, now_us, status.state, status.reason, status.message)
         else:
             task.note(now_us, status.state, status.reason, status.message)
+            if self.access.enforced:
+                self.memory.add_change(task, now_us)
         if update_id and is_next and len(waiting) < MAX_WAITING:
             waiting.append(status)
         return is_next

@@ -393,10 +393,12 @@ class FrameworkEntry:
         """Whether `sender` is the assigned scheduler of this job."""
         return sender == self.scheduler and may_act_for(self.info.principal, principal)
 
-    def declined(self, agent_id: AgentId, why: str) -> None:
-        """Record the decline reason, or that none was given."""
+    def declined(self, agent_id: AgentId, why: str) -> bool:
+        """Record the decline reason, or that none was given. Returns whether there are more reasons than before."""
+        before = len(self.declines)
         self.declines.pop(agent_id, None)
         if why:
             self.declines[agent_id] = why[:MAX_WHY]
             if len(self.declines) > MAX_DECLINES:
                 del self.declines[next(iter(self.declines))]
+        return len(self.declines) > before

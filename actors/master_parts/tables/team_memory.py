@@ -1,9 +1,11 @@
 """Bounds the leader's memory that one team uses, while the access table is enforced.
 
-A team has two budgets. Its *live* data are its tasks, executors and unacknowledged updates: at the limit, launches are
-dropped, and updates stay at their agents. Its *past* data are its ended tasks and refused launches, of which the oldest
-are evicted. Arrivals are added up, and the tables are counted only when that sum reaches the limit. So no code that
-removes an entry has to keep a counter right. All sizes are estimates.
+A team has three budgets. Its *live* data are its tasks, executors and unacknowledged updates: at the limit, launches
+are dropped, updates stay at their agents, and tasks forget their changes of state. Its *past* data are its ended
+tasks and refused launches, of which the oldest are evicted. So are its *decline reasons*.
+
+Arrivals are added up, and the tables are counted only when that sum reaches the limit. So no code that removes an entry
+has to keep a counter right. All sizes are estimates.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from msgspec.msgpack import encode
 from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.actors.task_history import Change, brief
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import FrameworkId, Principal
 from mesos_actor.protocol.messages.values import ExecutorInfo, Status, Task, TaskSummary
@@ -28,6 +31,8 @@ DISCOVERY_FACTOR = 20
 """The memory of decoded discovery fields for each encoded byte. They can consist of very small objects."""
 SMALL_UPDATE_BYTES = 1_000
 """An update up to this size always passes if it is its task's only one, so that a team at its limit can end tasks."""
+DECLINE_BYTES = 1_000
+"""The memory of the longest decline reason."""
 RECOUNT_US, RECOUNT_PER_TASK_US = 1_000_000, 50
 """The least interval between two counts of a team's live data. Counting so takes a few per cent of the time."""
 
@@ -55,6 +60,8 @@ class TeamMemory:
         self._past_bytes: dict[str, int] = {}
         #: team -> the earliest time of the next count of its live data
         self._recount_us: dict[str, int] = {}
+        #: team -> its decline reasons at the last count plus those since, and the earliest time of the next count
+        self._declines: dict[str, tuple[int, int]] = {}
 
     @property
     def full_text(self) -> str:
@@ -93,6 +100,31 @@ class TeamMemory:
             return False
         self._live_bytes[self._tables.access.home_of(owner)] += size_bytes
         return True
+
+    def add_change(self, task: TaskEntry, now_us: int) -> None:
+        """Count the task's newest change of state. If the team has no room, keep only the first and this one, with
+        short texts. Like updates, changes may exceed the limit by a quarter."""
+        framework = self._tables.frameworks.get(task.framework_id)
+        if framework is None or not (limit_bytes := self._limit_bytes(owner := framework.info.principal)):
+            return
+        size_bytes = _change_bytes(task.history[-1])
+        if size_bytes <= self._left_bytes(owner, limit_bytes + limit_bytes // 4, size_bytes, now_us):
+            self._live_bytes[self._tables.access.home_of(owner)] += size_bytes
+        else:
+            task.history[:] = brief((task.history[0], task.history[-1]))
+
+    def add_decline(self, framework: FrameworkEntry, now_us: int) -> None:
+        """Count the framework's reason for another agent. Above a quarter of the limit, evict its oldest other one."""
+        if not (limit_bytes := self._limit_bytes(owner := framework.info.principal)):
+            return
+        team, most = self._tables.access.home_of(owner), limit_bytes // 4 // DECLINE_BYTES
+        count, recount_us = self._declines.get(team, (most, now_us))
+        if count >= most and now_us >= recount_us:
+            count, recount_us = sum(len(one.declines) for one in self._frameworks(owner)) - 1, now_us + RECOUNT_US
+        is_full = count >= most and len(framework.declines) > 1
+        if is_full:
+            del framework.declines[next(iter(framework.declines))]
+        self._declines[team] = count + (not is_full), recount_us
 
     def add_past(self, framework: FrameworkEntry, added: TaskEntry | tuple[int, str, str, str]) -> None:
         """Count the framework's newest ended task or refusal. Above a quarter of the limit, evict down to an eighth,
@@ -171,7 +203,12 @@ def _described_bytes(task: Task | TaskEntry) -> int:
 
 
 def _task_bytes(task: TaskEntry) -> int:
-    return _described_bytes(task) + sum(OBJECT_BYTES + len(change[3]) for change in task.history)
+    return _described_bytes(task) + sum(map(_change_bytes, task.history))
+
+
+def _change_bytes(change: Change) -> int:
+    text = change[3]
+    return OBJECT_BYTES + len(text) * (1 if text.isascii() else 4)  # Python stores all characters as wide as the widest
 
 
 def _executor_bytes(info: ExecutorInfo) -> int:

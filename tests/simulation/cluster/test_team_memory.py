@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor import Executor
 from mesos_actor.actors.allocator.interface import Refusal
-from mesos_actor.actors.framework import command_task, executor_task
+from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts.inspection.explanations import _without_names
 from mesos_actor.actors.master_parts.tables.team_memory import TeamMemory
 from mesos_actor.protocol.ids import AgentId, ExecutorId, OperationId, Role
+from mesos_actor.protocol.messages.jobs import SubmitJob
 from mesos_actor.protocol.messages.scheduler import Subscribe, Subscribed
-from mesos_actor.protocol.messages.values import FrameworkInfo, Task
+from mesos_actor.protocol.messages.values import FrameworkInfo, Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster
+from tests.actors import job_cluster
 from tests.simulation.checks.test_sharing import outcome, running, submit
 from tests.simulation.checks.test_starvation import among_teams
 from tests.simulation.cluster.test_team_bounds import Deaf, Talkative
@@ -30,6 +33,12 @@ SIZE, LABELS = Resources.of(cpus=0.1, mem=32), {"x": "y" * 10_000}
 
 class Hearing(Deaf):
     manual_acknowledge = False
+
+
+class AllAtOnce(Hearing):
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        tasks, self.left = self.left, []
+        self.accept(offers[0], tasks, refuse_s=60)
 
 
 def with_data(name: str) -> Task:
@@ -75,6 +84,73 @@ def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> N
     monkeypatch.setattr(TeamMemory, ATTACKS[name][2], BUGS[ATTACKS[name][2]])
     with pytest.raises(InvariantViolation, match="teams-memory-is-bounded"):
         attacked(name)
+
+
+class Wordy(Executor):
+    def on_launch(self, task: Task) -> None:
+        for _ in range(15):
+            self.update(task.task_id, TaskState.RUNNING, message="x" * 500)
+
+
+class Picky(Framework):
+    roles = ("lab",)
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            self.decline(offer, refuse_s=60, why="x" * 200)
+
+
+def keeps_changes() -> None:
+    sim = among_teams(1, max_memory_bytes_per_team=8_000)
+    sim.add_executor("w", Wordy)
+    tasks = [executor_task(f"t{number}", worker("w"), SIZE) for number in range(2)]
+    sim.add_framework(partial(AllAtOnce, "lab", tasks), principal="eve")
+    sim.run(5)
+    (framework,) = sim.leader.cluster.frameworks.values()
+    assert [task.state for task in framework.tasks.values()] == [TaskState.RUNNING] * 2
+
+
+def keeps_reasons() -> None:
+    sim = among_teams(6, max_memory_bytes_per_team=4_000)
+    for key in ("eve", "mallory"):
+        sim.add_framework(Picky, principal=key)
+    sim.run(2)
+    assert all(one.declines for one in sim.leader.cluster.frameworks.values())
+
+
+@pytest.mark.parametrize(("attack", "guard"), [(keeps_changes, "add_change"), (keeps_reasons, "add_decline")])
+def test_changes_of_state_and_decline_reasons_are_bounded(
+    monkeypatch: pytest.MonkeyPatch, attack: Callable[[], None], guard: str
+) -> None:
+    attack()
+    monkeypatch.setattr(TeamMemory, guard, lambda *_: None)
+    with pytest.raises(InvariantViolation, match="teams-memory-is-bounded"):
+        attack()
+
+
+def test_a_teams_framework_has_few_labels() -> None:
+    sim = among_teams(0)
+    infos = (FrameworkInfo("f", roles=(Role("lab"),), labels=dict.fromkeys(map(str, range(n)), "")) for n in (100, 101))
+
+    assert [isinstance(ask(sim, "eve", Subscribe(info)), Subscribed) for info in infos] == [True, False]
+
+
+def test_the_keys_of_a_team_share_its_scheduler_processes() -> None:
+    sim = among_teams(1, max_scheduler_processes_per_team=1)
+
+    def job(key: str, role: str) -> SubmitJob:
+        spec = {"name": key, "role": role, "task": [{"name": "t", "command": ["sleep", "3"], "cpus": 0.1}]}
+        return job_cluster.submission(sim, "batch", spec)
+
+    def refusal(key: str, role: str) -> str:
+        return job_cluster.ask(sim, job(key, role), key).reason
+
+    assert [refusal("eve", "lab"), refusal("mallory", "lab"), refusal("eve", "lab")] == ["", "full", ""]
+    assert refusal("ann", "ads") == ""
+    sim.run(8)
+    assert refusal("mallory", "lab") == ""
+    sim.run(1)
+    assert sorted(host.principal for host in job_cluster.processes(sim)) == ["ann", "mallory"]
 
 
 def test_updates_that_found_no_room_arrive_once_there_is_some() -> None:

@@ -17,6 +17,8 @@ from mesos_actor.protocol.task_state import TERMINAL
 
 ANSWERS_PER_TURN = 100
 """Reconciliation answers sent in one turn; the rest follow in the next."""
+HELD_BACK_US = 10_000
+"""The time until the next turn if all waiting frameworks have had their answers for now."""
 
 
 class Reconciling:
@@ -44,7 +46,8 @@ class Reconciling:
             agent = self.cluster.agents.get(status.agent_id)
             where = agent.info.address if agent is not None else Address("")
             ctx.send(framework.address, Update(framework.framework_id, status, agent_address=where))
-        self.want_answers(ctx)
+        if self.backlog:
+            self.timers.arm(ctx, "answers", HELD_BACK_US if self.backlog.is_held_back else 0)
 
     @handles(Reconcile, sender=Sender.FRAMEWORK)
     def on_reconcile(self, ctx: Context, framework: FrameworkEntry, message: Reconcile) -> None:

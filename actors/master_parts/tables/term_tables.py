@@ -35,7 +35,7 @@ class TermTables:
         self.cluster = ClusterState(settings, allocator, self.changes)
         self.outstanding = OfferTable(settings.offer_timeout_ms * 1_000, term.master_id, self.changes)
         self.backoff = OfferBackoff()
-        self.backlog = Backlog()
+        self.backlog = Backlog(self.cluster.access)
         """Reconciliation requests, which are answered in portions."""
         self.liveness = FailureDetector(settings.max_missed_pings)
         self.journal = EventJournal(term.number, self.cluster, self.timers)

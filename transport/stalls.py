@@ -5,7 +5,7 @@ host pauses nobody. Taking turns is fair only by the number of messages, so a te
 
 - A **stall** is the time beyond `LONG_STEP_NS` of one step. A command needs dozens of round trips, and each would wait
   for one stall. So a team that causes them is paused, also while nobody else has a message waiting.
-- While another team is active, a team's steps get at most half of the time. Turns give it no more against a busy team.
+- While another team is active, a team gets about half of the time. Turns give it no more against a busy team.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from __future__ import annotations
 LONG_STEP_NS = 3_000_000
 PAUSE_FACTOR = 20
 """The pause for a stall, as a multiple of its length."""
-SHARE_FACTOR = 2
-"""While another team is active, a team gets one part in this many of the time."""
+SHARE_FACTOR = 4
+"""While another team is active, a team's steps get one part in this many of the time. Receiving and sending short
+messages, which is not measured, takes about as long as their steps."""
 ACTIVE_US = 100_000
 """How long a team counts as active after a step: longer than the gaps between the round trips of a command."""
 FREE_US = 2_000_000

@@ -30,7 +30,7 @@ def test_a_very_long_step_causes_only_a_bounded_pause() -> None:
     assert stalls.pause_us("@lab", 0) == MAX_PAUSE_US
 
 
-@pytest.mark.parametrize(("others_every", "share"), [(10, 0.55), (10**9, 1.0)], ids=["beside another", "alone"])
+@pytest.mark.parametrize(("others_every", "share"), [(10, 0.26), (10**9, 1.0)], ids=["beside another", "alone"])
 def test_short_steps_are_paused_only_while_another_team_is_active(others_every: int, share: float) -> None:
     stalls, now_us = Stalls(), 0
     for step in range(10_000):

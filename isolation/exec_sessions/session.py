@@ -17,7 +17,7 @@ from pathlib import Path
 import mesos_actor
 from mesos_actor.isolation.exec_sessions.streams import Streams, resize
 from mesos_actor.isolation.exec_sessions.target import Targets
-from mesos_actor.isolation.launcher.process_tree import kill_descendants, stat_of
+from mesos_actor.isolation.launcher.process_tree import kill_descendants
 from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.exec_sessions import (
@@ -35,7 +35,7 @@ MAX_THREADS = 256
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""
 THREAD_NAME = "exec-session"
 EXIT_WAIT_MS = 200
-"""How often the supervisor of a closed session is checked for being stopped."""
+"""How often the supervisor of a closed session is made to continue, and its command is killed."""
 
 
 def _start_supervisor(
@@ -89,17 +89,16 @@ def _run_supervisor(spawn: SpawnExec, targets: Targets, streams: tuple[int, int,
 
 
 def _await_exit(pid: int, exited: int, control: int) -> None:
-    """Wait until the pidfd `exited` is readable. A command can stop its supervisor with SIGSTOP, which then misses the
-    end of the session. The command is killed first in that case, because it could stop the supervisor again."""
+    """Wait until the pidfd `exited` is readable. The supervisor misses the end of the session if it is stopped, or
+    waits for a command that the task has stopped before its exec. So the command is killed here if the exit is late."""
     poll = select.poll()
     poll.register(exited, select.POLLIN)
     poll.register(control, select.POLLHUP)
     poll.poll()
     poll.unregister(control)
     while not poll.poll(EXIT_WAIT_MS):
-        if (stat := stat_of(pid)) is not None and stat.state == b"T":
-            kill_descendants(pid)
-            os.kill(pid, signal.SIGCONT)
+        kill_descendants(pid)
+        os.kill(pid, signal.SIGCONT)
 
 
 class SessionProcess(Streams):

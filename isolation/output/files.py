@@ -184,7 +184,7 @@ class OutputFiles:
         try:
             with self._opened(self._record, _READ) as descriptor:
                 layout = msgspec.json.decode(os.read(descriptor, MAX_LAYOUT_BYTES), type=Layout)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except (FileNotFoundError, msgspec.DecodeError, RecursionError):
             return Layout()
         sizes = (layout.front, layout.cutting, *(piece.size_bytes for piece in layout.pieces))
         if max(len(layout.pieces), len(layout.dropped)) > MAX_FILES:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
@@ -21,6 +22,7 @@ from mesos_actor.protocol.resources import ranges
 
 GRACE_S = 10.0
 """The length of a period. A container keeps what it had at any time of the period, so it has at most two to free it."""
+EPHEMERAL_PORTS = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
 
 class _Allowance(NamedTuple):
@@ -97,8 +99,8 @@ class ReclaimIsolator(BaseIsolator):
 
 
 def _inspected(cgroup: Cgroup, allowed: _Allowance) -> ranges.Ranges:
-    """Drop the cached pages above the allowance, which may take seconds, and return the TCP ports that the cgroup's
-    processes listen on."""
+    """Drop the cached pages above the allowance, which may take seconds, and return the ports that the cgroup's
+    processes serve."""
     import psutil  # an idle agent does not load it
 
     with contextlib.suppress(OSError):  # too little is reclaimable, or Linux is older than 5.19
@@ -109,6 +111,13 @@ def _inspected(cgroup: Cgroup, allowed: _Allowance) -> ranges.Ranges:
         sockets = [one for one in psutil.net_connections() if one.pid in pids] if allowed.closed_ports else []
     except (CgroupError, OSError, psutil.Error):
         return ()  # the container has just ended
-    # A client's UDP socket has a port that the kernel chose, which may be among those offered.
-    serving = (one for one in sockets if one.status == psutil.CONN_LISTEN)
-    return ranges.canonical((one.laddr[1], one.laddr[1]) for one in serving if one.laddr)
+    bound = [(one.status, (one.laddr[1], one.laddr[1])) for one in sockets if one.laddr]
+    listening = ranges.canonical(port for status, port in bound if status == psutil.CONN_LISTEN)
+    datagram = ranges.canonical(port for status, port in bound if status == psutil.CONN_NONE)
+    return ranges.canonical((*listening, *(datagram and ranges.subtract(datagram, _ephemeral_ports()))))
+
+
+def _ephemeral_ports() -> ranges.Ranges:
+    """The ports that the kernel chooses for clients' sockets. They may be among those offered."""
+    first, last = EPHEMERAL_PORTS.read_text().split()
+    return ((int(first), int(last)),)

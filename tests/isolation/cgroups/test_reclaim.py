@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.isolation.cgroups import reclaim
 from mesos_actor.isolation.cgroups.cgroup import Cgroup
 from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
 from mesos_actor.isolation.pipeline.isolator import Limitation
@@ -29,10 +30,20 @@ class Watch(list[str]):
         self.append(event)
 
 
-@pytest.mark.parametrize(("has_port", "kills"), [(True, []), (False, ["ports"])])
+@pytest.mark.parametrize(
+    ("has_port", "kind", "ephemeral", "kills"),
+    [
+        (True, socket.SOCK_STREAM, "1 65535", []),
+        (False, socket.SOCK_STREAM, "1 65535", ["ports"]),
+        (False, socket.SOCK_DGRAM, "1 65535", []),
+        (False, socket.SOCK_DGRAM, "1 2", ["ports"]),
+    ],
+)
 def test_the_last_size_is_enforced_and_a_kept_port_ends_the_container(
-    tmp_path: Path, has_port: bool, kills: list[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_port: bool, kind: int, ephemeral: str, kills: list[str]
 ) -> None:
+    (tmp_path / "ephemeral").write_text(ephemeral)
+    monkeypatch.setattr(reclaim, "EPHEMERAL_PORTS", tmp_path / "ephemeral")
     for name, content in (("cgroup.procs", os.getpid()), ("memory.current", 300 << 20), ("memory.max", 512 << 20)):
         (tmp_path / name).write_text(f"{content}\n")
     isolator, watch = ReclaimIsolator(lambda _: Cgroup(NAME, str(tmp_path)), grace_s=0), Watch()
@@ -48,6 +59,9 @@ def test_the_last_size_is_enforced_and_a_kept_port_ends_the_container(
             await asyncio.sleep(0.001)
         isolator.close()
 
-    with socket.create_server(("127.0.0.1", 0)) as server:
+    with socket.socket(type=kind) as server:
+        server.bind(("127.0.0.1", 0))
+        if kind == socket.SOCK_STREAM:
+            server.listen()
         asyncio.run(asyncio.wait_for(shrink(server.getsockname()[1]), 30))
     assert watch == kills

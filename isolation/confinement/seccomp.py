@@ -1,9 +1,9 @@
-"""The default system call filter, as the bytes of a classic BPF program. Pure.
+"""System call filters, as the bytes of classic BPF programs. Pure.
 
-It denies calls used in past container escapes and those that Docker's profile denies to ordinary containers: loading
-kernel code, mounting, entering namespaces, setting the clock, and accessing memory or files other than by path. A
-capability allows the same calls as in Docker's profile. Calls newer than this table, or of another ABI (32-bit, x32),
-get ENOSYS so that programs use their fallbacks. All other calls are allowed.
+The default filter denies calls used in past container escapes and those that Docker's profile denies to ordinary
+containers: loading kernel code, mounting, entering namespaces, setting the clock, and accessing memory or files other
+than by path. A capability allows the same calls as in Docker's profile. Calls newer than this table, or of another ABI
+(32-bit, x32), get ENOSYS so that programs use their fallbacks. All other calls are allowed.
 
 libseccomp is not used: the program has about 150 instructions, needs no library, and is identical on every host. A test
 checks the call numbers against libseccomp if it is installed.
@@ -23,6 +23,7 @@ AUDIT_ARCH: Final = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
 ALLOW: Final = 0x7FFF0000
 EPERM: Final = 0x00050000 | 1
 ENOSYS: Final = 0x00050000 | 38
+EOPNOTSUPP: Final = 0x00050000 | 95
 
 LAST_KNOWN: Final = 472
 """fchroot, of Linux 7.3."""
@@ -33,6 +34,15 @@ _PERSONALITIES: Final = (0x0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 _AF_VSOCK: Final = 40
 _TERMINAL_INJECTION: Final = (0x5412, 0x541C)
 """TIOCSTI and TIOCLINUX, which inject input into the terminal that a process was started from."""
+SET_ATTRIBUTES: Final = (0x401C5820, 0x40086602, 0x40046602)
+"""FS_IOC_FSSETXATTR, FS_IOC_SETFLAGS and FS_IOC32_SETFLAGS. They set a file's project, or its inheritance."""
+FILE_SETATTR: Final = 469
+"""The system call that does the same, from Linux 6.17. It has this number in every ABI."""
+IOCTL_NUMBERS: Final[dict[str, dict[int, tuple[int, ...]]]] = {
+    "x86_64": {AUDIT_ARCH["x86_64"]: (16, 514), 0x40000003: (54,)},
+    "aarch64": {AUDIT_ARCH["aarch64"]: (29,), 0x40000028: (54,)},
+}
+"""Machine -> each ABI that it runs -> the numbers of ioctl, without _X32_BIT."""
 
 
 class Call(NamedTuple):
@@ -116,7 +126,7 @@ JUDGED: Final = (
 """Calls filtered by their arguments. clone3 passes them behind a pointer, so it gets ENOSYS and callers fall back to
 clone."""
 
-_LOAD, _RETURN = 0x20, 0x06
+_LOAD, _RETURN, _AND, _JUMP = 0x20, 0x06, 0x54, 0x05
 _IF_EQUAL, _IF_GREATER, _IF_AT_LEAST, _IF_SET = 0x15, 0x25, 0x35, 0x45
 _NUMBER, _ARCH, _ARGUMENTS = 0, 4, 16
 
@@ -146,7 +156,27 @@ def default_program(capabilities: Collection[str], machine: str) -> bytes:
             continue
         block = _judgement(call.name)
         program += [(_IF_EQUAL, 0, len(block), number), *block]
-    program.append((_RETURN, 0, 0, ALLOW))
+    return _packed([*program, (_RETURN, 0, 0, ALLOW)])
+
+
+def with_fixed_projects(program: bytes, machine: str) -> bytes:
+    """Return a filter that denies setting file attributes, and leaves all other calls to `program`, or allows them if
+    that is empty. A file's owner could otherwise take it out of its project quota. The error is that of a file system
+    without attributes, which programs expect. `machine` must be in IOCTL_NUMBERS."""
+    deny = (_RETURN, 0, 0, EOPNOTSUPP)
+    requests: _Block = [(_LOAD, 0, 0, _ARGUMENTS + 8)]
+    for request in SET_ATTRIBUTES:
+        requests += [(_IF_EQUAL, 0, 1, request), deny]
+    first: _Block = []
+    for arch, numbers in IOCTL_NUMBERS[machine].items():
+        block = [(_LOAD, 0, 0, _NUMBER), (_AND, 0, 0, _X32_BIT - 1), (_IF_EQUAL, 0, 1, FILE_SETATTR), deny]
+        block += [(_IF_EQUAL, len(numbers) - i, 0, number) for i, number in enumerate(numbers)]
+        block += [(_JUMP, 0, 0, len(requests)), *requests]
+        first += [(_LOAD, 0, 0, _ARCH), (_IF_EQUAL, 0, len(block), arch), *block]
+    return _packed(first) + (program or _packed([(_RETURN, 0, 0, ALLOW)]))
+
+
+def _packed(program: _Block) -> bytes:
     return b"".join(struct.pack("<HBBI", *instruction) for instruction in program)
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from mesos_actor.isolation.confinement import seccomp
 from mesos_actor.isolation.pipeline import volume_paths
 from mesos_actor.isolation.pipeline.command import directory_of
 from mesos_actor.isolation.pipeline.fetch import MEMORY_DIRECTORY, Hidden
@@ -34,7 +35,7 @@ def with_privacy(
     Raises OSError, InvalidInput."""
     files, user_id = SecretFiles(work_dir), Path(sandbox).stat().st_uid
     confine: dict[str, Any] = dict(added.fields.get("confine", {}))
-    env, kept = dict(added.env), [sandbox]
+    env, kept, own = dict(added.env), [sandbox], ""
     if launch.secrets:
         own = str(files.write(launch.container_id, launch.secrets, user_id))
         kept.append(own)
@@ -65,7 +66,18 @@ def with_privacy(
             confine = own_view.of_other_user(confine, sandbox, kept, fields.get("cgroup", ""))
     elif launch.is_of_a_team and "cgroup" in fields:  # in a user namespace, an image may have the host's /sys
         confine["masked"] = [*confine.get("masked", ()), str(Path(fields["cgroup"]).parents[1])]
+    if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
+        # Their directory is on the host's /dev/shm, which the task could fill.
+        confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
+    if launch.team_name and can_fix_projects():
+        confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
+        confine["seccomp"] = seccomp.with_fixed_projects(confine.get("seccomp", b""), os.uname().machine)
     return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))
+
+
+def can_fix_projects() -> bool:
+    """Whether this process keeps teams' files in their project quotas. Without CAP_SYS_ADMIN it sets no quotas."""
+    return _may_mount() and os.uname().machine in seccomp.IOCTL_NUMBERS
 
 
 def _with_own_memory(confine: dict[str, Any]) -> dict[str, Any]:

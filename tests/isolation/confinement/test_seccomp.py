@@ -15,11 +15,13 @@ from mesos_actor.isolation.confinement.seccomp import (
     AUDIT_ARCH,
     DENIED,
     ENOSYS,
+    EOPNOTSUPP,
     EPERM,
     JUDGED,
     LAST_KNOWN,
     Call,
     default_program,
+    with_fixed_projects,
 )
 from mesos_actor.protocol.errors import InvalidInput
 
@@ -42,6 +44,10 @@ def verdict(program: bytes, machine: str, number: int, arguments: tuple[int, ...
         position += 1
         if code == 0x20:
             accumulator = struct.unpack_from("<I", data, constant)[0]
+        elif code == 0x54:
+            accumulator &= constant
+        elif code == 0x05:
+            position += constant
         elif code == 0x06:
             return int(constant)
         else:
@@ -129,3 +135,28 @@ def test_arguments_are_judged(machine: str, name: str, arguments: tuple[int, ...
 def test_machine_without_a_table_is_refused() -> None:
     with pytest.raises(InvalidInput, match=r"seccomp: there is no default profile for 'riscv64'.*use 'none'"):
         default_program((), "riscv64")
+
+
+@pytest.mark.parametrize(
+    ("machine", "arch", "base", "ioctl"),
+    [
+        ("x86_64", 0, 0, 16),
+        ("x86_64", 0, 0x40000000, 514),
+        ("x86_64", I386, 0, 54),
+        ("aarch64", 0, 0, 29),
+        ("aarch64", 0x40000028, 0, 54),
+    ],
+)
+def test_no_abi_sets_a_files_project_and_all_other_calls_are_judged_as_before(
+    machine: str, arch: int, base: int, ioctl: int
+) -> None:
+    default = default_program((), machine)
+    alone, both = (with_fixed_projects(program, machine) for program in (b"", default))
+    denied = [(ioctl, 0x401C5820), (ioctl, 1 << 32 | 0x401C5820), (ioctl, 0x40086602), (ioctl, 0x40046602), (469, 0)]
+    others = [(ioctl, 0x801C581F), (ioctl, 0x5412), (1, 0x401C5820), (165, 0), (468, 0)]
+
+    def verdicts(program: bytes, calls: list[tuple[int, int]]) -> list[int]:
+        return [verdict(program, machine, base | number, (0, request), arch) for number, request in calls]
+
+    assert {*verdicts(alone, denied), *verdicts(both, denied)} == {EOPNOTSUPP}
+    assert (set(verdicts(alone, others)), verdicts(both, others)) == ({ALLOW}, verdicts(default, others))

@@ -21,6 +21,8 @@ from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.devices.gpus import discover
 from mesos_actor.isolation.devices.isolator import DevicesIsolator
 from mesos_actor.isolation.disk.isolator import DiskIsolator
+from mesos_actor.isolation.host_resources import measure
+from mesos_actor.isolation.images.garbage import TEAM_DISK_SHARE
 from mesos_actor.isolation.launcher.client import IDLE_S
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.port_filter import PortsIsolator
@@ -28,6 +30,7 @@ from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
 from mesos_actor.isolation.pipeline.isolator import Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.protocol.container_settings import ContainerSettings
 
 _DIGEST_CHARACTERS = 8
 
@@ -84,7 +87,13 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         config.volume_roots,
         confine_all=config.confine_all,
         images_max_bytes=settings.images_max_bytes,
+        team_images_max_bytes=settings.team_images_max_bytes or _default_team_images_bytes(work_dir, settings),
         joined=joined,
         hidden=config.sources.hidden,
     )
     return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000)]
+
+
+def _default_team_images_bytes(work_dir: Path, settings: ContainerSettings) -> int:
+    disk_bytes = measure(work_dir).disk_bytes
+    return min(settings.images_max_bytes, disk_bytes // TEAM_DISK_SHARE) if disk_bytes else settings.images_max_bytes

@@ -50,6 +50,7 @@ _MAY_BE_ZERO = (
     "oversubscription_permille",
     "container_pids_limit",
     "output_file_bytes",
+    "team_images_max_bytes",
 )
 
 

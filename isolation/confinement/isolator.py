@@ -45,7 +45,7 @@ from mesos_actor.isolation.pipeline.command import CommandError, as_host_user, d
 from mesos_actor.isolation.pipeline.fetch import AnyReader, Hidden, PrivateReader
 from mesos_actor.isolation.pipeline.group_volumes import source_of
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
-from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.isolation.pipeline.paths import directory_name, roots_of
 from mesos_actor.isolation.pipeline.volume_paths import hand_over
 from mesos_actor.isolation.removal import remove_all
 from mesos_actor.protocol.errors import InvalidInput
@@ -80,16 +80,17 @@ class RootIsolator(BaseIsolator):
         *,
         confine_all: bool = False,
         images_max_bytes: int = IMAGES_MAX_BYTES,
+        team_images_max_bytes: int | None = None,
         registries: RegistryOptions | None = None,
         user_id: int | None = None,
         joined: Callable[[ContainerId], Joined | None] | None = None,
         hidden: tuple[Hidden, ...] = (),
     ) -> None:
-        self._roots = directory / "roots"
+        self._roots = roots_of(directory)
         # A single larger image would evict all others and still exceed the limit.
         max_image_bytes = min(MAX_IMAGE_BYTES, images_max_bytes)
         make = partial(ImageStore, max_image_bytes=max_image_bytes, unpack=unpack_apart, left_out=self._say_left_out)
-        self._caches = ImageCaches(directory / "images", make)
+        self._caches = ImageCaches(directory / "images", make, team_images_max_bytes)
         #: The store in which each container holds its image.
         self._holds: dict[str, ImageStore] = {}
         self._volume_roots = tuple(volume_roots)
@@ -149,18 +150,21 @@ class RootIsolator(BaseIsolator):
         store = self._caches.of(launch.team_name)
         image = provide(store, spec, self._registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
         self._holds[launch.container_id] = store
-        layers = store.hold(image.image_id, launch.container_id)
+        hold = partial(store.hold, image.image_id, launch.container_id)
+        layers = hold()
         if layers is None:
             raise ImageError(f"image {spec.image!r} was collected at this very moment; launch again")
         self._collect(store)
         run = run_in_image(as_host_user(launch).command, image.config)
-        root, overlay, layers = self._rooted(layers, launch.container_id)
+        root, overlay, layers = self._rooted(layers, launch.container_id, partial(hold, is_copied=True))
         who = resolve_user(
             run.user,
             text_of(layers, "/etc/passwd", MAX_ACCOUNTS_BYTES),
             text_of(layers, "/etc/group", MAX_ACCOUNTS_BYTES),
         )
-        user = User(who.uid, who.gid, who.groups)
+        # A team's ids are the host's. The image could list even a number as the name of root.
+        on_host = host_identity(launch)
+        user = User(who.uid, who.gid, who.groups) if on_host is None else User(on_host.user_id, min(on_host.groups), ())
         if self._rootless and (user.user_id, user.group_id) != (0, 0):
             text = f"user: {run.user!r} of the image: an agent that is not root has only its own user, which is root"
             raise InvalidInput(f"{text} inside; name the user 0:0")
@@ -195,7 +199,9 @@ class RootIsolator(BaseIsolator):
             fields={"confine": fields_of(plan)},
         )
 
-    def _rooted(self, layers: RootfsPlan, container_id: ContainerId) -> tuple[str, Overlay | None, RootfsPlan]:
+    def _rooted(
+        self, layers: RootfsPlan, container_id: ContainerId, hold_copy: Callable[[], object]
+    ) -> tuple[str, Overlay | None, RootfsPlan]:
         """Prepare the image as a root. Returns its directory, the overlay to mount (None for a copy) and its layers."""
         own = self._own(container_id)
         remove_all(own)  # left by an agent that died after preparing this launch
@@ -216,6 +222,7 @@ class RootIsolator(BaseIsolator):
                 store=layers.store, lower=layers.lower, upper=str(upper), work=str(work), user_xattr=self._rootless
             )
             return str(upper), overlay, layers
+        hold_copy()
         own.mkdir(mode=0o700, parents=True)
         copy_rootfs(layers, str(own / "root"))
         return str(own / "root"), None, RootfsPlan(str(own), (StoredLayer("root", Unpacked(0, 0)),))

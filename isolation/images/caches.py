@@ -19,9 +19,10 @@ _TEAMS = "teams"
 
 class ImageCaches:
     """The stores `root` and `root/teams/DIGEST`, which `make` constructs. Thread-safe. Methods may block on the disk,
-    and raise ImageError or OSError."""
+    and raise ImageError or OSError. `team_max_bytes` limits each team's store."""
 
-    def __init__(self, root: Path, make: Callable[[Path], ImageStore]) -> None:
+    def __init__(self, root: Path, make: Callable[[Path], ImageStore], team_max_bytes: int | None = None) -> None:
+        self._team_max_bytes = team_max_bytes
         self._root = root
         self._make = make
         self._lock = threading.Lock()
@@ -43,6 +44,7 @@ class ImageCaches:
         with self._lock:
             if path not in self._stores:
                 store = self._make(path)
+                store.team_max_bytes = None if path == self._root else self._team_max_bytes
                 store.open()
                 self._stores[path] = store
             return self._stores[path]

@@ -72,9 +72,16 @@ class DirectoryFiles:
 class ArchiveFiles:
     """Image files in a tarball, indexed once. A compressed tarball is first decompressed into `scratch`."""
 
-    def __init__(self, path: str, reader: AnyReader | None, scratch: str | None = None, sandbox: str = "") -> None:
+    def __init__(
+        self,
+        path: str,
+        reader: AnyReader | None,
+        scratch: str | None = None,
+        sandbox: str = "",
+        max_scratch_bytes: int = MAX_ARCHIVE_BYTES,
+    ) -> None:
         self._what = path
-        self._file = _seekable(open_regular(path, reader, sandbox), path, scratch)
+        self._file = _seekable(open_regular(path, reader, sandbox), path, scratch, max_scratch_bytes)
         try:
             self._size_bytes = os.fstat(self._file.fileno()).st_size
             self._found = self._index()
@@ -143,7 +150,7 @@ class _Section:
         return data
 
 
-def _seekable(file: IO[bytes], what: str, scratch: str | None) -> IO[bytes]:
+def _seekable(file: IO[bytes], what: str, scratch: str | None, max_bytes: int) -> IO[bytes]:
     """Return `file` if it is a plain tarball, else an anonymous temporary file with the decompressed content."""
     try:
         if not is_compressed(file.peek(MAGIC_BYTES)[:MAGIC_BYTES]):  # type: ignore[attr-defined]
@@ -152,15 +159,16 @@ def _seekable(file: IO[bytes], what: str, scratch: str | None) -> IO[bytes]:
         limits = UnpackLimits(max_bytes=MAX_ARCHIVE_BYTES, max_ratio=1_000)
         plain = Layer(Blob(file, what), what, f"sha256:{'0' * 64}", limits)
         copy = tempfile.TemporaryFile(dir=scratch)  # noqa: SIM115 - it is given away
-        with contextlib.ExitStack() as undo:
+        with file, contextlib.ExitStack() as undo:
             undo.callback(copy.close)
             while data := plain.read(1 << 20):
+                if plain.count > max_bytes:
+                    raise ImageError(f"{what}: it decompresses to more than {max_bytes} bytes; give the plain tarball")
                 copy.write(data)
             copy.seek(0)
             undo.pop_all()
     except OSError as error:
         raise from_os_error(what, error) from None
-    file.close()
     return copy
 
 

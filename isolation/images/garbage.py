@@ -9,6 +9,9 @@ import msgspec
 
 IMAGES_MAX_BYTES = 20 << 30
 """Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""
+TEAM_DISK_SHARE = 8
+"""By default a team's images take at most one part in this many of the file system, and two while one is unpacked. A
+team's tasks may request three quarters."""
 
 
 class ImageFacts(msgspec.Struct, frozen=True):

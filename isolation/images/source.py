@@ -17,7 +17,7 @@ from mesos_actor.isolation.images.blob import (
     digest_of,
     verified,
 )
-from mesos_actor.isolation.images.disk import ArchiveFiles, DirectoryFiles, Files, read_all
+from mesos_actor.isolation.images.disk import MAX_ARCHIVE_BYTES, ArchiveFiles, DirectoryFiles, Files, read_all
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.manifest import (
     FULL_NAME,
@@ -213,13 +213,17 @@ class DockerArchiveSource:
 
 
 def disk_source(
-    reference: ImageReference, reader: AnyReader | None = None, scratch: str | None = None, sandbox: str = ""
+    reference: ImageReference,
+    reader: AnyReader | None = None,
+    scratch: str | None = None,
+    sandbox: str = "",
+    max_scratch_bytes: int = MAX_ARCHIVE_BYTES,
 ) -> ImageSource:
     """Open the local image `reference` with the permissions of `reader`. Relative paths start at `sandbox`."""
     what = f"image {str(reference)!r}"
     if reference.transport == LAYOUT:
         return LayoutSource(DirectoryFiles(reference.path, reader, sandbox), what, reference.tag)
-    files = ArchiveFiles(reference.path, reader, scratch, sandbox)
+    files = ArchiveFiles(reference.path, reader, scratch, sandbox, max_scratch_bytes)
     kinds = {DOCKER_ARCHIVE: "manifest.json", LAYOUT_ARCHIVE: "oci-layout"}
     if kinds[reference.transport] not in files:
         others = [f"name it {kind}:{reference.path}" for kind, name in kinds.items() if name in files]

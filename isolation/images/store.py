@@ -6,7 +6,7 @@
     s/NUMBER                 a short symlink to a layer's fs/, because mount options must fit in one page
     images/HEX.json          configuration and layers; the mtime is the image's last use
     names/DIGEST.json        reference -> image
-    holds/CONTAINER          the image that a container uses
+    holds/CONTAINER          the image that a container uses, and ` copy` if its root is a copy of it
     empty/                   a second layer for single-layer read-only overlays, which need two
     staging/                 unfinished work; emptied at startup
 
@@ -23,14 +23,15 @@ import os
 import tempfile
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
 from mesos_actor.isolation.images.blob import checked_digest
-from mesos_actor.isolation.images.errors import Cancelled, ImageError, from_os_error
+from mesos_actor.isolation.images.disk import MAX_ARCHIVE_BYTES
+from mesos_actor.isolation.images.errors import TEAM_FIX, Cancelled, ImageError, from_os_error
 from mesos_actor.isolation.images.garbage import ImageFacts, LayerFacts, to_remove
 from mesos_actor.isolation.images.layer import LayerOrder, Unpack, unpack_here
 from mesos_actor.isolation.images.manifest import ImageConfig
@@ -46,6 +47,7 @@ MAX_IMAGE_BYTES = 64 << 30
 MAX_NAMES = 100_000
 LOCK_PAUSE_S = 0.05
 """Delay between attempts to acquire the unpack lock."""
+_COPY = " copy"
 _MAGIC = b"mactimg\n"
 _VERSION = 1
 T = TypeVar("T")
@@ -100,6 +102,9 @@ class ImageStore:
         self._root = root.absolute()
         self._limits = limits or UnpackLimits()
         self._max_image_bytes = max_image_bytes
+        #: For a team's store: the limit on the images in use, and on their copies.
+        self.team_max_bytes: int | None = None
+        self._decompressing = threading.Lock()
 
     def open(self) -> None:
         """Create missing directories and remove leftovers of a crash. Raises ImageError."""
@@ -143,6 +148,15 @@ class ImageStore:
             yield
         finally:
             os.close(descriptor)
+
+    @contextlib.contextmanager
+    def scratch_limit(self) -> Iterator[int]:
+        """Yield the size to which a tarball may be decompressed. A team decompresses one at a time."""
+        if self.team_max_bytes is None:
+            yield MAX_ARCHIVE_BYTES
+            return
+        with self._decompressing:
+            yield min(MAX_ARCHIVE_BYTES, self.team_max_bytes // 2)
 
     # -- finding ----------------------------------------------------------------------------------------------------
 
@@ -200,10 +214,13 @@ class ImageStore:
             with self._unpacking(cancelled), self._staging() as staging:
                 new: dict[str, Unpacked] = {}
                 size_bytes = 0
+                room_bytes = self._make_room(found.layers, staging)
                 for layer in found.layers:
                     known = self._layer(layer.diff_id)
                     if known is None and layer.diff_id not in new:
-                        new[layer.diff_id] = self._unpack(source, layer, staging, reference, cancelled)
+                        new[layer.diff_id] = self._unpack(source, layer, staging, reference, cancelled, room_bytes)
+                        if room_bytes is not None:
+                            room_bytes -= new[layer.diff_id].size_bytes
                     size_bytes += known.unpacked.size_bytes if known else new[layer.diff_id].size_bytes
                     if size_bytes > self._max_image_bytes:
                         raise ImageError(f"image {reference!r}: more than {self._max_image_bytes} bytes, the bound")
@@ -220,6 +237,18 @@ class ImageStore:
         finally:
             source.close()
 
+    def _make_room(self, layers: Iterable[LayerBlob], staging: Path) -> int | None:
+        """Return what new layers of a team may take. Their size is unknown, so first evict down to half of the limit.
+        That must happen here: `collect` does nothing while a team keeps unpacking."""
+        if self.team_max_bytes is None or all(self._layer(layer.diff_id) for layer in layers):
+            return None
+        (evicted := staging / "evicted").mkdir()
+        with self._locked():
+            self._collect(self.team_max_bytes // 2, evicted)
+            room_bytes = max(0, self.team_max_bytes - self._held_bytes(self._holds()))
+        remove_all(evicted)
+        return room_bytes
+
     @contextlib.contextmanager
     def _staging(self) -> Iterator[Path]:
         staging = Path(tempfile.mkdtemp(dir=self._root / "staging"))
@@ -229,7 +258,13 @@ class ImageStore:
             remove_all(staging)
 
     def _unpack(
-        self, source: ImageSource, layer: LayerBlob, staging: Path, reference: str, cancelled: threading.Event
+        self,
+        source: ImageSource,
+        layer: LayerBlob,
+        staging: Path,
+        reference: str,
+        cancelled: threading.Event,
+        room_bytes: int | None,
     ) -> Unpacked:
         what = f"image {reference!r}: layer {layer.diff_id[:19]}"
         files = staging / layer.diff_id.replace(":", "-") / "fs"
@@ -240,7 +275,7 @@ class ImageStore:
             digest=layer.digest,
             size_bytes=layer.size_bytes,
             diff_id=layer.diff_id,
-            limits=self._limits,
+            limits=msgspec.structs.replace(self._limits, room_bytes=room_bytes),
         )
         with source.open(layer) as stream:
             return self._unpack_layer(stream, order, cancelled)
@@ -284,17 +319,37 @@ class ImageStore:
 
     # -- using ------------------------------------------------------------------------------------------------------
 
-    def hold(self, image_id: str, container_id: str) -> RootfsPlan | None:
+    def hold(self, image_id: str, container_id: str, *, is_copied: bool = False) -> RootfsPlan | None:
         """Protect the image from collection until `release`, even across restarts. Returns its root file system plan,
-        or None if the image is not stored."""
+        or None if the image is not stored. Raises ImageError if the team's limit has no room for it or for its copy."""
         with self._locked():
             image = self.get(image_id)
             if image is None:
                 return None
             path = self._root / "holds" / directory_name("container_id", container_id)
-            path.write_text(image_id)
+            text = image_id
+            if self.team_max_bytes is not None:
+                text, holds = image_id + _COPY * is_copied, self._holds()
+                is_free = not is_copied and text in holds
+                if not is_free and (needed := self._held_bytes([*holds, text])) > self.team_max_bytes:
+                    what = "a copy of this image, which overlayfs cannot mount" if is_copied else "this image"
+                    raise ImageError(f"with {what}, {needed} bytes are in use; {TEAM_FIX} ({self.team_max_bytes})")
+            path.write_text(text)
             os.utime(self._image_path(image_id))
             return self._plan(image)
+
+    def _holds(self) -> list[str]:
+        return [path.read_text(errors="replace") for path in (self._root / "holds").iterdir()]
+
+    def _held_bytes(self, holds: list[str]) -> int:
+        """The size of the held layers and copies. A damaged hold counts nothing."""
+        layers: set[str] = set()
+        copies_bytes = 0
+        for text, count in Counter(holds).items():
+            if self._is_here(image_id := text.removesuffix(_COPY)) and (image := self.get(image_id)):
+                layers.update(image.layers)
+                copies_bytes += count * image.size_bytes if text != image_id else 0
+        return copies_bytes + sum(record.unpacked.size_bytes for record in map(self._layer, layers) if record)
 
     def release(self, container_id: str) -> None:
         """Release the container's image. Call after the container and its mounts are gone."""
@@ -326,13 +381,13 @@ class ImageStore:
         unreferenced layers. Does nothing during an unpack."""
         try:
             with self._unpacking(None), self._staging() as staging, self._locked():
-                return self._collect(max_bytes, staging)
+                return self._collect(min(max_bytes, self.team_max_bytes or max_bytes), staging)
         except Cancelled:
             with self._locked():
                 return Collected((), 0, self._size_bytes(), busy=True)
 
     def _facts(self) -> tuple[list[ImageFacts], list[LayerFacts]]:
-        held = {path.read_text(errors="replace") for path in (self._root / "holds").iterdir()}
+        held = {text.removesuffix(_COPY) for text in self._holds()}
         all_held = any(not self._is_here(image_id) for image_id in held)  # a damaged hold could mean any image
         images = []
         for path in (self._root / "images").iterdir():

@@ -21,7 +21,7 @@ import threading
 import msgspec
 
 from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from mesos_actor.isolation.images.errors import FULL_ERRNOS, Cancelled, ImageError
+from mesos_actor.isolation.images.errors import FULL_ERRNOS, TEAM_FIX, Cancelled, ImageError
 from mesos_actor.isolation.images.tar import (
     BLOCK,
     CHARACTER,
@@ -59,6 +59,8 @@ class UnpackLimits(msgspec.Struct, frozen=True):
     """Compression ratio, checked above `ratio_floor_bytes`. Real layers reach about 20; gzip's maximum is 1,032."""
     ratio_floor_bytes: int = 2 << 30
     """Large, because databases, disk images and /var/log/lastlog preallocate space with zeros."""
+    room_bytes: int | None = None
+    """What its team's images may still take of the disk; None: it has no team."""
 
 
 class Unpacked(msgspec.Struct, frozen=True):
@@ -169,6 +171,11 @@ class LayerUnpacker:
         if self._content_bytes > self._limits.max_bytes:
             raise self._error(entry, f"with it, more than {self._limits.max_bytes} bytes, the bound for one layer")
         self._disk_bytes += DISK_BLOCK_BYTES + entry.size_bytes + -entry.size_bytes % DISK_BLOCK_BYTES
+        self._check_room()
+
+    def _check_room(self) -> None:
+        if (room_bytes := self._limits.room_bytes) is not None and self._disk_bytes > room_bytes:
+            raise ImageError(f"{self._what}: it needs more than the {room_bytes} bytes that are left; {TEAM_FIX}")
 
     # -- one entry --------------------------------------------------------------------------------------------------
 
@@ -216,6 +223,9 @@ class LayerUnpacker:
         return parts
 
     def _imply(self, parts: Parts) -> None:
+        if self._limits.room_bytes is not None:  # one entry can imply `max_depth` directories
+            self._disk_bytes += DISK_BLOCK_BYTES
+            self._check_room()
         self._implied.add(parts)
         self._forget_link(parts)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,9 @@ import pytest
 from mesos_actor.isolation.images.caches import ImageCaches
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.garbage import fair_level
+from mesos_actor.isolation.images.pull import provide
 from mesos_actor.isolation.images.store import ImageStore
+from mesos_actor.protocol.messages.values import ContainerSpec
 from tests.isolation.images.image_files import archive, member
 from tests.isolation.images.test_store import BASE, OTHER, MemorySource
 
@@ -44,3 +47,44 @@ def test_the_team_that_has_most_loses_its_images_also_after_a_restart(tmp_path: 
 @pytest.mark.parametrize(("sizes", "level"), [([], 10), ([4, 6], 10), ([1, 20], 9), ([1, 7, 20], 4), ([11], 10)])
 def test_only_the_largest_stores_shrink(sizes: list[int], level: int) -> None:
     assert fair_level(sizes, 10) == level
+
+
+def limited(root: Path) -> ImageCaches:
+    return ImageCaches(root, ImageStore, team_max_bytes=500_000)
+
+
+def large(name: str) -> MemorySource:
+    return MemorySource(archive(member(name, bytes(200_000))))
+
+
+def test_a_teams_images_in_use_and_their_copies_are_limited(tmp_path: Path) -> None:
+    caches = limited(tmp_path)
+    for store in (caches.of(""), lab := caches.of("lab")):
+        for name in "ab":
+            store.hold(store.add(large(name), name).image_id, name)
+    held = lab.add(large("a"), "a").image_id
+
+    with pytest.raises(ImageError, match=r"bytes that are left; .*team_images_max_bytes"):
+        lab.add(large("c"), "c")
+    with pytest.raises(ImageError, match="with a copy of this image"):
+        lab.hold(held, "copy", is_copied=True)
+    assert lab.hold(held, "again") and caches.of("").add(large("c"), "c") and caches.of("ads").add(large("c"), "c")
+    lab.release("b")
+    assert lab.hold(held, "copy", is_copied=True)
+    with pytest.raises(ImageError, match="with this image"):
+        limited(tmp_path).of("lab").hold(lab.add(large("b"), "b").image_id, "b")
+
+
+def test_a_team_that_keeps_unpacking_loses_its_unused_images(tmp_path: Path) -> None:
+    lab = limited(tmp_path).of("lab")
+    for name in "abcd":
+        lab.add(large(name), name)
+
+    assert [name for name in "abcd" if lab.find(name)] == ["c", "d"]
+
+
+def test_a_teams_tarball_is_decompressed_only_up_to_half_of_its_limit(tmp_path: Path) -> None:
+    (tarball := tmp_path / "image.tgz").write_bytes(gzip.compress(archive(member("a", bytes(300_000)))))
+
+    with pytest.raises(ImageError, match="decompresses to more than 250000 bytes"):
+        provide(limited(tmp_path / "images").of("lab"), ContainerSpec(f"oci-archive:{tarball}"))

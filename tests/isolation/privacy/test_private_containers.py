@@ -15,6 +15,7 @@ import pytest
 
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.confinement.isolator import RootIsolator
+from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.privacy import cleanup, own_view
@@ -169,7 +170,7 @@ def test_an_image_cannot_make_a_teams_user_root(bench: Bench, tmp_path: Path) ->
         member("bin"),
         member("bin/busybox", BUSYBOX.read_bytes(), mode=0o755),
         *(link(f"bin/{tool}", "busybox") for tool in ("sh", "id", "cat")),
-        member("etc/passwd", b"nobody:x:0:0::/:/bin/sh\n"),
+        member("etc/passwd", b"nobody:x:0:0::/:/bin/sh\n%d:x:1:1::/:/bin/sh\n" % pwd.getpwnam("nobody").pw_uid),
     )
     layout = write_layout(tmp_path / "image", [layer], Env=["PATH=/bin"])
     archive_bytes = Path(shutil.make_archive(str(tmp_path / "image"), "tar", layout)).read_bytes()
@@ -204,6 +205,7 @@ def test_shared_memory_is_the_tasks_own(bench: Bench, user: str, container: Cont
     with tempfile.NamedTemporaryFile(dir="/dev/shm") as other:
         left = f"{other.name}-left"
         script = f"test ! -e {other.name} && touch {left} && cat $MESOS_ACTOR_SECRETS/db; readlink /proc/self/ns/ipc"
+        script += "; cd $MESOS_ACTOR_SECRETS; touch more && echo written; chmod u+w db && echo changed"
         secret, namespace = bench.output(bench.launch(script, container, user)).split()
 
     assert secret == "swordfish" and not Path(left).exists()
@@ -241,3 +243,19 @@ def test_tasks_share_no_session_keyring(bench: Bench) -> None:
     names = [bench.launch(f"{Path(sys.executable).resolve()} -S -c '{program}'") for _ in range(2)]
 
     assert len({int(bench.output(name)) for name in names} - {-1}) == 2
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root sets project quotas")
+@pytest.mark.parametrize(("user", "container"), [("", None), ("nobody", None), ("nobody", ContainerSpec())])
+def test_a_teams_task_gains_no_privileges_and_sets_no_file_attributes(
+    bench: Bench, user: str, container: ContainerSpec | None
+) -> None:
+    command = Command(
+        ("chattr +d . 2>&1; grep NoNewPrivs /proc/self/status",), shell=True, user=user, container=container
+    )
+    launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), private=True, team_name="lab")
+    bench.send(launch)
+
+    output = bench.output(launch.container_id)
+    assert "not supported while setting flags" in output and "NoNewPrivs:\t1" in output
+    assert ExecContexts(bench.work_dir).read(launch.container_id).confine["seccomp"]  # for sessions and checks

@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
+from mesos_actor.isolation.disk.leftovers import remove_project
 from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.inside import INNER_LINKS, open_inside
 from mesos_actor.isolation.launcher.process_tree import boot_id
@@ -261,7 +262,7 @@ class FileSandbox:
             container = ContainerId(path.name)
             if self._is_live(container):
                 continue
-            if remove_tree(path):
+            if remove_project(self._work_dir, path, remove_tree):
                 removed.append(container)
             else:
                 kept.append(str(path))

@@ -34,6 +34,8 @@ MEASURE_AGAIN_US = 10_000_000
 """Delay before sandboxes are measured again, when no container was worth terminating."""
 WORTH = 10
 """A container is terminated only if that frees at least 1/WORTH of the missing space."""
+UNMEASURED = 1 << 62
+"""The excess of a sandbox that cannot be measured: more than any disk has."""
 
 
 class DiskPressure:
@@ -134,10 +136,18 @@ def biggest_writer(
     teams: Mapping[ContainerId, str] | None = None,
 ) -> SandboxSize | None:
     """The sandbox that exceeds its disk request the most, in the team whose sandboxes together do; None if terminating
-    its containers would not help. A container without a team counts alone."""
+    its containers would not help. A container without a team counts alone. A team's request also covers its share
+    of the inodes, and its sandbox is the largest if it cannot be measured."""
 
     def excess(one: SandboxSize) -> int:
-        return one.inodes if what == "inodes" else max(0, one.used_bytes - asked_bytes.get(one.container_id, 0))
+        asked, is_of_a_team = asked_bytes.get(one.container_id, 0), bool(owner(one)[0])
+        if is_of_a_team and one.is_incomplete:
+            return UNMEASURED
+        if what != "inodes":
+            return max(0, one.used_bytes - asked)
+        if is_of_a_team and one.inode_bytes:  # only `used_bytes` includes deleted files
+            return max(0, max(one.inodes, one.used_bytes // one.inode_bytes) - asked // one.inode_bytes)
+        return one.inodes
 
     def owner(one: SandboxSize) -> tuple[str, str]:
         return (team, "") if (team := (teams or {}).get(one.container_id)) else ("", one.container_id)

@@ -7,9 +7,9 @@ scanned every `interval_s` and can exceed its limit between scans. A task that r
 In both modes the limit is checked periodically, and at the container's exit if the usage is known. A limit lowered
 below current usage takes effect only after usage drops, so shrinking never kills a container.
 
-Limitations: an unconfined task can remove its files from the project (FS_IOC_FSSETXATTR requires only ownership in the
-initial user namespace), so every WALK_EVERY-th check of a project also scans the sandbox. Writes outside the sandbox
-are not counted.
+A team's task cannot remove its files from the project (privacy/plan.py), which also counts its writes to its image.
+Any other task can, as their owner, so every WALK_EVERY-th check of a project also scans the sandbox. Other writes
+outside the sandbox are not counted.
 
 Source: Mesos src/slave/containerizer/mesos/isolators/posix/disk.cpp, xfs/disk.cpp.
 """
@@ -26,7 +26,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.isolation.disk.limit import disk_limitation
+from mesos_actor.isolation.disk.limit import TEAM_PROJECTS, disk_limitation
 from mesos_actor.isolation.disk.projects import DiskProjects
 from mesos_actor.isolation.disk.quota import ProjectQuotas
 from mesos_actor.isolation.disk.scanner import Look, LoopSchedule, Round, Schedule, Target
@@ -39,7 +39,7 @@ from mesos_actor.isolation.pipeline.isolator import (
     IsolatorError,
     Limitation,
 )
-from mesos_actor.isolation.pipeline.paths import sandbox_of, sandboxes_of
+from mesos_actor.isolation.pipeline.paths import directory_name, roots_of, sandbox_of, sandboxes_of
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId
@@ -66,6 +66,8 @@ class DiskRecord(msgspec.Struct, frozen=True):
     """The project id; 0 if the sandbox is scanned instead."""
     limitation: str = ""
     """Why the container was killed; empty if it was not."""
+    root_bytes: int = 0
+    """The part of the project's usage that its image had at the launch."""
 
 
 class _Kept:
@@ -138,18 +140,22 @@ class DiskIsolator(BaseIsolator):
             return Contribution()
         try:
             with self._lock:
-                self._keep(launch.container_id, sandbox, wanted)
+                self._keep(launch, sandbox, wanted)
         except OSError as error:
             reason = "full" if error.errno in _FULL else "spawn"
             raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None
         return Contribution()
 
-    def _keep(self, container_id: ContainerId, sandbox: str, wanted: int | None) -> None:
+    def _keep(self, launch: LaunchContainer, sandbox: str, wanted: int | None) -> None:
+        container_id = launch.container_id
         kept = _Kept(DiskRecord(container_id, os.fsencode(sandbox), wanted, wanted))
         self._kept[container_id] = kept
-        if self._projects is not None:
-            project = self._projects.give(sandbox, wanted)
-            kept.record = replace(kept.record, project=project)
+        if self._projects is not None and launch.team_name:
+            root = roots_of(self._work_dir) / directory_name("container_id", container_id)
+            project, root_bytes = self._projects.give_to_team(sandbox, str(root) if root.exists() else "", wanted)
+            kept.record = replace(kept.record, project=project, root_bytes=root_bytes)
+        elif self._projects is not None:
+            kept.record = replace(kept.record, project=self._projects.give(sandbox, wanted))
         self._records.write(kept.record.container_id, kept.record)
 
     def started(self, container_id: ContainerId, pid: int) -> None:
@@ -193,7 +199,7 @@ class DiskIsolator(BaseIsolator):
         before = kept.record
         after = replace(before, wanted_bytes=wanted, limit_bytes=limit)
         if self._projects is not None and before.project and limit != before.limit_bytes:
-            self._projects.limit(before.project, limit)
+            self._projects.limit(before.project, limit, before.root_bytes)
         self._records.write(after.container_id, after)
         kept.record = after
 
@@ -220,9 +226,9 @@ class DiskIsolator(BaseIsolator):
     def _target(self, kept: _Kept) -> Target:
         record = kept.record
         kept.looks += 1
-        counted = None
-        if self._projects is not None and record.project and kept.looks % WALK_EVERY:
-            counted = partial(self._projects.used_bytes, record.project)
+        counted, is_fixed = None, record.project in TEAM_PROJECTS
+        if self._projects is not None and record.project and (kept.looks % WALK_EVERY or is_fixed):
+            counted = partial(self._projects.used_bytes, record.project, record.root_bytes)
         assert record.wanted_bytes is not None
         return Target(record.container_id, os.fsdecode(record.sandbox), record.wanted_bytes, counted)
 
@@ -285,7 +291,7 @@ class DiskIsolator(BaseIsolator):
         if self._projects is None or not kept.record.project:
             return None
         try:
-            return self._projects.used_bytes(kept.record.project)
+            return self._projects.used_bytes(kept.record.project, kept.record.root_bytes)
         except OSError:
             return None
 

@@ -12,9 +12,13 @@ from mesos_actor.isolation.pipeline.isolator import Limitation
 
 FIRST_PROJECT, LAST_PROJECT = 5_000, 10_000
 """Project ids that are the agent's own (Mesos: --xfs_project_range)."""
+TEAM_PROJECTS = range(1 << 29, 1 << 30)
+"""Project ids of teams' sandboxes. There are more than any team can use up."""
 HEADROOM_BYTES = 10 << 20
 """The gap between the limit and the hard quota. A container whose usage is in the gap is killed (as in Mesos with
 --xfs_kill_containers). Without the gap, an exactly full sandbox would look the same as one that needs more."""
+BYTES_PER_INODE = 4_096
+"""A volume or a team's sandbox may have one file for this much of its quota. A file with content takes as much."""
 MAX_NAME = 200
 """Reported directory names are cut to this many trailing characters."""
 _MIB = 1 << 20

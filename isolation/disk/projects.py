@@ -6,14 +6,17 @@ import contextlib
 import os
 import stat
 from collections.abc import Iterable
+from pathlib import Path
 
-from mesos_actor.isolation.disk.limit import HEADROOM_BYTES, ProjectIds
-from mesos_actor.isolation.disk.quota import ProjectQuotas
+from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, HEADROOM_BYTES, TEAM_PROJECTS, ProjectIds
+from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.images.directory import Parts, Tree
 from mesos_actor.isolation.inside import open_inside
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""
+PROBE_STEP = 1_000_003
+"""The distance between the ids tried for a team's sandbox. Its neighbours' ids are probably in use."""
 MAX_DEPTH = 100
 """Maximum directory depth of the files fetched into a sandbox, as in usage.py."""
 
@@ -43,6 +46,24 @@ class DiskProjects:
                 self.take_back(project)
                 raise
         return project
+
+    def give_to_team(self, sandbox: str, root: str, limit_bytes: int | None) -> tuple[int, int]:
+        """Like `give`, for a team's container. Its project also limits the number of files, and includes the directory
+        `root` unless that is empty. Returns the project id, and the bytes that `root` has now, which do not count
+        towards the limit. Raises OSError, also if no id is free."""
+        # Ids follow inode numbers, which are reused. So the limits of removed sandboxes do not accumulate.
+        inode = Path(sandbox).stat().st_ino
+        ids = (TEAM_PROJECTS[(inode + tries * PROBE_STEP) % len(TEAM_PROJECTS)] for tries in range(MAX_TRIES))
+        if not (project := next((one for one in ids if not self._quotas.used_inodes(one)), 0)):
+            raise OSError(f"{MAX_TRIES} project ids for {sandbox} are in use")
+        root_bytes = 0
+        if root:
+            self.limit(project, None)
+            self._assign(root, project)
+            root_bytes = self.used_bytes(project)
+        self.limit(project, limit_bytes, root_bytes)
+        self._assign(sandbox, project)
+        return project, root_bytes
 
     def _empty(self) -> int:
         for _ in range(MAX_TRIES):
@@ -75,16 +96,36 @@ class DiskProjects:
                         finally:
                             os.close(file)
 
-    def limit(self, project: int, limit_bytes: int | None) -> None:
-        """Set the hard quota to the limit plus headroom; None removes it. Raises OSError."""
-        self._quotas.set_limit(project, 0 if limit_bytes is None else limit_bytes + HEADROOM_BYTES)
+    def limit(self, project: int, limit_bytes: int | None, root_bytes: int = 0) -> None:
+        """Set the hard quota to the limit plus `root_bytes` and headroom; None removes it. Raises OSError."""
+        quota_bytes = 0 if limit_bytes is None else limit_bytes + root_bytes + HEADROOM_BYTES
+        self._quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if project in TEAM_PROJECTS else 0)
 
-    def used_bytes(self, project: int) -> int:
-        """Raises OSError."""
-        return self._quotas.used_bytes(project)
+    def used_bytes(self, project: int, root_bytes: int = 0) -> int:
+        """The usage above `root_bytes`. Raises OSError."""
+        return max(0, self._quotas.used_bytes(project) - root_bytes)
 
     def take_back(self, project: int) -> None:
-        """Release the project. Files left in the sandbox are no longer limited."""
+        """Release the project. Files left in the sandbox are no longer limited, unless they are a team's: its other
+        tasks can still write there."""
+        if project in TEAM_PROJECTS:
+            return
         with contextlib.suppress(OSError):
             self._quotas.set_limit(project, 0)
         self._ids.release(project)
+
+
+def charged_bytes(sandbox: str) -> int | None:
+    """The usage of a team's sandbox, with its deleted files and its root. None if it has no such project. Raises
+    OSError."""
+    try:
+        quotas = ProjectQuotas(sandbox)
+    except QuotaError:
+        return None
+    with contextlib.closing(quotas):
+        return charge_of(quotas, project) if (project := quotas.project()) in TEAM_PROJECTS else None
+
+
+def charge_of(quotas: ProjectQuotas, project: int) -> int:
+    """The project's bytes, or BYTES_PER_INODE for each of its files if that is more. Raises OSError."""
+    return max(quotas.used_bytes(project), quotas.used_inodes(project) * BYTES_PER_INODE)

@@ -8,19 +8,21 @@ Source: include/uapi/linux/{fs,quota,dqblk_xfs}.h, Documentation/filesystems/quo
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import errno
 import fcntl
 import os
 import stat
 import struct
+from pathlib import Path
 
 from mesos_actor.protocol.errors import InvalidInput
 
 _QUOTACTL_FD = 443
 """The system call's number, the same on every architecture."""
 _Q_GETQUOTA, _Q_SETQUOTA, _PROJECT = 0x800007, 0x800008, 2
-_BLOCK_LIMITS = 1
+_BLOCK_LIMITS, _INODE_LIMITS = 1, 4
 _DQBLK = struct.Struct("=8QI4x")
 """struct if_dqblk: hard and soft limit in units, bytes in use, the same for inodes, two times, valid-field flags."""
 UNIT_BYTES = 1_024
@@ -58,11 +60,19 @@ class ProjectQuotas:
             flags = flags | _INHERIT if project else flags & ~_INHERIT
         fcntl.ioctl(descriptor, _SET_XATTR, _FSXATTR.pack(flags, extent, extents, project, cow))
 
-    def set_limit(self, project: int, limit_bytes: int) -> None:
-        """Set the project's hard limit; 0 removes it. Raises OSError."""
+    def project(self) -> int:
+        """The project of the directory `path`; 0 if it has none. Raises OSError."""
+        return _attributes(self._descriptor)[3]
+
+    def set_limit(self, project: int, limit_bytes: int, limit_inodes: int = 0) -> None:
+        """Set the project's hard limits; 0 removes one. Raises OSError."""
         units = -(-limit_bytes // UNIT_BYTES)
-        block = ctypes.create_string_buffer(_DQBLK.pack(units, 0, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS), _DQBLK.size)
-        self._quotactl(_Q_SETQUOTA, project, block)
+        limits = _DQBLK.pack(units, 0, 0, limit_inodes, 0, 0, 0, 0, _BLOCK_LIMITS | _INODE_LIMITS)
+        self._quotactl(_Q_SETQUOTA, project, ctypes.create_string_buffer(limits, _DQBLK.size))
+
+    def used_inodes(self, project: int) -> int:
+        """The number of the project's files, also deleted ones that are open. Raises OSError."""
+        return self._read(project)[5]
 
     def used_bytes(self, project: int) -> int:
         """The project's current usage. Raises OSError."""
@@ -74,7 +84,8 @@ class ProjectQuotas:
 
     def _read(self, project: int) -> tuple[int, ...]:
         block = ctypes.create_string_buffer(_DQBLK.size)
-        self._quotactl(_Q_GETQUOTA, project, block)
+        with contextlib.suppress(FileNotFoundError):  # XFS has no record of a project that was never used
+            self._quotactl(_Q_GETQUOTA, project, block)
         return _DQBLK.unpack(block.raw)
 
     def _quotactl(self, command: int, project: int, block: ctypes.Array[ctypes.c_char]) -> None:
@@ -83,6 +94,15 @@ class ProjectQuotas:
         if libc.syscall(ctypes.c_long(_QUOTACTL_FD), self._descriptor, number, ctypes.c_uint(project), block):
             code = ctypes.get_errno()
             raise OSError(code, os.strerror(code), self._path)
+
+
+def why_no_quotas(path: Path) -> str:
+    """Why this process cannot use project quotas in the directory; empty if it can. Raises OSError."""
+    try:
+        ProjectQuotas(str(path)).close()
+    except QuotaError as error:
+        return str(error)
+    return ""
 
 
 def _attributes(descriptor: int) -> tuple[int, ...]:

@@ -30,7 +30,7 @@ class Target(NamedTuple):
     container_id: ContainerId
     sandbox: str
     limit_bytes: int
-    counted: Callable[[], int] | None = None
+    counted: Callable[[], int | None] | None = None
 
 
 class Look(NamedTuple):

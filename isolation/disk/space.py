@@ -9,11 +9,15 @@ written.
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 
 from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
+from mesos_actor.isolation.disk.leftovers import leftover_bytes
 from mesos_actor.isolation.disk.limit import shown_name, shown_size
+from mesos_actor.isolation.disk.projects import charged_bytes
 from mesos_actor.isolation.disk.scanner import Look, LoopSchedule, Round, Schedule, Target
 from mesos_actor.isolation.disk.usage import DiskUsage
 from mesos_actor.isolation.pipeline.paths import sandbox_of
@@ -166,17 +170,23 @@ class DiskSpacePort:
         if self._round is not None:
             return
         targets = []
+        try:
+            leftovers = leftover_bytes(self._work_dir)
+        except OSError as error:
+            self._outlet.log("disk_not_looked_at", "warning", path=str(self._work_dir), error=str(error))
+            leftovers = Counter()
         for framework_id, container_id in message.containers:
             try:
-                targets.append(Target(container_id, sandbox_of(self._work_dir, framework_id, container_id), 0))
+                sandbox = sandbox_of(self._work_dir, framework_id, container_id)
             except InvalidInput:
                 continue  # an invalid id has no sandbox
+            targets.append(Target(container_id, sandbox, 0, partial(_charged_bytes, sandbox, leftovers)))
         self._found = []
         self._round = Round(targets)
         self._schedule.on_thread(self._round.step, lambda looks: self._on_looked(sender, looks))
 
     def _on_looked(self, sender: Address, looks: list[Look]) -> None:
-        self._found += [_size(look.container_id, look.usage) for look in looks]
+        self._found += [_size(look.container_id, look.usage, self._last) for look in looks]
         assert self._round is not None
         if not self._round.done:
             self._schedule.on_thread(self._round.step, lambda more: self._on_looked(sender, more))
@@ -185,10 +195,18 @@ class DiskSpacePort:
         self._outlet.send(sender, SandboxSizes(tuple(self._found)))
 
 
-def _size(container_id: ContainerId, usage: DiskUsage) -> SandboxSize:
+def _charged_bytes(sandbox: str, leftovers: Counter[int]) -> int | None:
+    """The usage of a team's container. Any container of a user may hold its `leftovers`, so the first takes them."""
+    used_bytes = charged_bytes(sandbox)
+    return None if used_bytes is None else used_bytes + leftovers.pop(Path(sandbox).stat().st_uid, 0)
+
+
+def _size(container_id: ContainerId, usage: DiskUsage, space: Space) -> SandboxSize:
     where = f", {shown_size(usage.biggest_bytes)} of it in its directory {shown_name(usage.biggest)}"
     text = f"{shown_size(usage.used_bytes)} in {usage.entries} files" + (where if usage.biggest_bytes else "")
-    return SandboxSize(container_id, usage.used_bytes, usage.entries, text)
+    text += f", and more that cannot be measured, because {usage.incomplete}" if usage.incomplete else ""
+    inode_bytes = space.inodes and space.size_bytes // space.inodes
+    return SandboxSize(container_id, usage.used_bytes, usage.entries, text, bool(usage.incomplete), inode_bytes)
 
 
 def _told(work_dir: Path, now: Space, what: Lacking, missing: int) -> DiskSpace:

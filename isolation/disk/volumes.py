@@ -13,7 +13,8 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from mesos_actor.isolation.disk.limit import HEADROOM_BYTES
+from mesos_actor.isolation.disk.leftovers import remove_project
+from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, HEADROOM_BYTES
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.pipeline.threads import Threads
@@ -85,7 +86,7 @@ class VolumesPort:
                         folder.mkdir(mode=0o700 if folder == path else 0o711)
                         _sync(folder.parent)
             elif os.path.lexists(path):
-                if not remove_tree(path):
+                if not remove_project(self._work_dir, path, remove_tree):
                     return VolumeTended(request, f"{path} cannot be removed")
                 _sync(path.parent)
         except (InvalidInput, OSError) as error:
@@ -117,7 +118,8 @@ def _limit(path: Path, size_bytes: int) -> None:
             project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
             if project > LAST_VOLUME_PROJECT:
                 raise OSError(f"{path} gets no project quota: its inode number is too large")
-            quotas.set_limit(project, size_bytes + HEADROOM_BYTES)
+            quota_bytes = size_bytes + HEADROOM_BYTES
+            quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE)
             with os.scandir(descriptor) as entries:
                 if next(entries, None) is None:
                     quotas.assign(descriptor, project)

@@ -338,6 +338,10 @@ class SandboxSize(Value, frozen=True):
     inodes: int
     text: str = ""
     """A human-readable description that names the largest directory."""
+    is_incomplete: bool = False
+    """True: it is too large or too deep to measure."""
+    inode_bytes: int = 0
+    """The size of the file system divided by its number of inodes; 0: unknown."""
 
 
 class SandboxSizes(Message, frozen=True):

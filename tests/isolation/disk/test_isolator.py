@@ -13,7 +13,7 @@ import pytest
 
 from mesos_actor.isolation.disk import scanner as disk_watch
 from mesos_actor.isolation.disk.isolator import WALK_EVERY, DiskIsolator
-from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES
+from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES, LAST_PROJECT, TEAM_PROJECTS
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.scanner import Round, Target
 from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorError, Limitation
@@ -83,10 +83,11 @@ class PretendedQuotas(ProjectQuotas):
 
     used: dict[int, int]
     limits: dict[int, int]
+    inode_limits: dict[int, int]
     projects: dict[str, int]
 
     def __init__(self) -> None:
-        self.used, self.limits, self.projects = {}, {}, {}
+        self.used, self.limits, self.inode_limits, self.projects = {}, {}, {}, {}
 
     def close(self) -> None:
         return
@@ -94,11 +95,14 @@ class PretendedQuotas(ProjectQuotas):
     def assign(self, descriptor: int, project: int) -> None:
         self.projects[str(Path(f"/proc/self/fd/{descriptor}").readlink())] = project
 
-    def set_limit(self, project: int, limit_bytes: int) -> None:
-        self.limits[project] = limit_bytes
+    def set_limit(self, project: int, limit_bytes: int, limit_inodes: int = 0) -> None:
+        self.limits[project], self.inode_limits[project] = limit_bytes, limit_inodes
 
     def used_bytes(self, project: int) -> int:
         return self.used.get(project, 0)
+
+    def used_inodes(self, project: int) -> int:
+        return self.used.get(project, 0) // 4_096
 
 
 class Bench:
@@ -469,3 +473,19 @@ def test_fetched_files_that_are_too_much_fail_the_launch(counted: Bench, monkeyp
 def test_without_quotas_the_agent_says_so(bench: Bench) -> None:
     assert [event for event, _ in bench.logged] == ["disk_not_counted"]
     assert bench.logged[0][1]["text"] == "sandboxes are looked at every 15 s instead"
+
+
+def test_a_teams_project_needs_no_free_id_covers_files_and_root_and_outlasts_the_task(counted: Bench) -> None:
+    quotas = counted.quotas
+    assert quotas is not None
+    for directory in (upper := counted.work_dir / "roots" / A / "upper", counted.sandbox(A)):
+        directory.mkdir(parents=True)
+    held = TEAM_PROJECTS[counted.sandbox(A).stat().st_ino % len(TEAM_PROJECTS)]  # by a deleted file that is open
+    quotas.used = dict.fromkeys((*range(FIRST_PROJECT, LAST_PROJECT + 1), held), 4_096)
+
+    counted.prepare(A, 6, team_name="lab")
+    counted.isolator.cleanup(A)
+
+    project = quotas.projects[str(counted.sandbox(A))]
+    assert quotas.projects[str(upper)] == project != held
+    assert (quotas.limits[project], quotas.inode_limits[project]) == (16 * MIB, 4_096)

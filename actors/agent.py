@@ -246,6 +246,7 @@ class Agent(Actor):
                 settings.isolation_warning,
                 settings.http_port,
                 capabilities=AGENT_CAPABILITIES,
+                unenforced=settings.unenforced,
             ),
             identity.registration,
             identity.agent_id,

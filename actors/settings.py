@@ -117,6 +117,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     isolation: str = ""
     """How its tasks are isolated (AgentInfo.isolation)."""
     isolation_warning: str = ""
+    unenforced: tuple[str, ...] = ()
+    """What its host lacks to enforce the limits between teams (AgentInfo.unenforced)."""
     location: Location = Location()
     """Where the work directory is."""
     boot_id: str = ""

@@ -21,6 +21,7 @@ from mesos_actor.runtime.store import is_unused
 STORE_FILE = "state.sqlite3"
 REGISTRY_DIRECTORY = "registry"
 LAUNCHER_DIRECTORY = "launcher"
+IMAGE_FILE = "disk.img"
 
 _HARDWARE = (
     "/sys/class/dmi/id/product_uuid",  # root alone may read it
@@ -41,9 +42,9 @@ _MAX_CARDS = 64
 def check_use(work_dir: Path, role: str) -> None:
     """Raise ConfigError if the work directory was used in another role, whose state would not be found. `role`:
     `master`, `agent` or `both`."""
-    alone = _is_used(work_dir / STORE_FILE)
+    alone = _is_used(work_dir)
     apart = ["master"] if (work_dir / "master" / REGISTRY_DIRECTORY).exists() else []
-    apart += ["agent"] if _is_used(work_dir / "agent" / STORE_FILE) else []
+    apart += ["agent"] if _is_used(work_dir / "agent") else []
     if alone if role != "both" else apart:
         was = "a one-host cluster" if alone else " and ".join(apart)
         raise ConfigError(
@@ -53,9 +54,11 @@ def check_use(work_dir: Path, role: str) -> None:
         )
 
 
-def _is_used(store: Path) -> bool:
-    """Whether the store has data. A start that failed on a port or a setting leaves an empty store."""
-    return store.exists() and not is_unused(store)
+def _is_used(directory: Path) -> bool:
+    """Whether the directory has a disk image, or its store has data. A start that failed on a port or a setting leaves
+    an empty store."""
+    store = directory / STORE_FILE
+    return (directory / IMAGE_FILE).exists() or (store.exists() and not is_unused(store))
 
 
 def check_owner(path: Path) -> None:

@@ -32,6 +32,16 @@ LINES = (
     Column("ORDER", "order", prose=True),
 )
 OFF = "the access table is not enforced: every client may use any role and Unix user, and see every task"
+UNENFORCED = {
+    "root": "not run by root, so all teams have one Unix user",
+    "cgroups": "no cgroups, so a task can take all memory and processors; see `start --check` there",
+    "project-quotas": "no project quotas, so a task can fill the disk; start the agent with --disk-image SIZE",
+    "pid-max": "kernel.pid_max is low, so a team can take all process ids; set it to 4194304 and restart the agent",
+    "docker": "tasks in Docker Engine have no limit on disk or ports, and share its images",
+}
+"""Name in AgentInfo.unenforced -> the consequence, and the fix."""
+MAX_HOSTS = 10
+"""Hosts that one warning names; the others are counted."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
 ACTIONS = ("role", "user", *OF_FRAMEWORK, *(right for right in RIGHTS if right not in OF_FRAMEWORK))
 
@@ -62,6 +72,21 @@ def _print(table: AccessTable) -> None:
         note(OFF)
 
 
+def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
+    """If the table separates several teams, name the hosts that do not enforce the limits between them."""
+    from mesos_actor.runtime.client import query
+
+    if not table.enforced or len({role.partition("/")[0] for rule in table.rules for role in rule.roles}) < 2:
+        return
+    hosts: dict[str, list[str]] = {}
+    for row in query(*cluster, "agents", {}):
+        for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
+            hosts.setdefault(name, []).append(row["hostname"])
+    for name, names in hosts.items():
+        more = f" and {len(names) - MAX_HOSTS} more (see `agents --json`)" if len(names) > MAX_HOSTS else ""
+        note(printable(f"warning: {', '.join(sorted(names)[:MAX_HOSTS])}{more}: {UNENFORCED.get(name, name)}"))
+
+
 def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run: bool) -> None:
     """Validate and send the change, print the new table, and warn of the frameworks that lose their roles."""
     from mesos_actor.runtime.client import order, query
@@ -77,6 +102,7 @@ def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run
     for row in frameworks:
         if problem := access.roles_error(row["principal"], row["roles"]):
             note(printable(f"{row['name']} ({row['framework_id']}) keeps its tasks but can start none: {problem}"))
+    _warn_of_agents(cluster, after)
 
 
 def set_rule(
@@ -141,12 +167,14 @@ def show(
     insecure: Insecure = False,
     timeout: Timeout = 5.0,
 ) -> None:
-    """The access table. A client without the right `all` sees only its own rules."""
-    table = _table((masters, key_dir, insecure, timeout))
+    """The access table, and the hosts that do not enforce the limits between its teams. A client without the right
+    `all` sees only its own rules."""
+    table = _table(cluster := (masters, key_dir, insecure, timeout))
     if as_json:
         print(json.dumps({"enforced": table.enforced, "rules": [msgspec.structs.asdict(one) for one in table.rules]}))
     else:
         _print(table)
+        _warn_of_agents(cluster, table)
 
 
 def check(

@@ -106,6 +106,14 @@ def start(
             "host needs its own.",
         ),
     ] = None,
+    disk_image: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SIZE",
+            help="Let the kernel enforce disk limits: keep a new agent's directory in a file system image of this "
+            "size, such as 200GiB. Needs root.",
+        ),
+    ] = None,
     containerizers: Annotated[
         str | None, typer.Option(metavar="NAME[,…]", help="More kinds of containers, by their entry points' names.")
     ] = None,
@@ -183,6 +191,7 @@ def start(
         "confine_all": confine_all or None,
         "trust_clients": trust_clients or None,
         "container_subnet": container_subnet,
+        "disk_image": disk_image,
         "config": config,
         "key_dir": key_dir,
         "initialize": initialize or None,

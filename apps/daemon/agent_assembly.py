@@ -27,6 +27,7 @@ from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.privacy.cleanup import PrivacyCleanup
 from mesos_actor.isolation.sandbox import FileSandbox
 from mesos_actor.isolation.selection import Choice, choose
+from mesos_actor.isolation.unenforced import unenforced
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import ContainerId, address
@@ -97,15 +98,16 @@ class AgentAssembly:
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)
 
+        lacking = unenforced(work_dir, detected.resources, choice.name, config.containerizers)
+
         def agent() -> Agent:
             sessions.close()  # a restarted actor knows none of them
             checks.close()
             masters = (
                 (address(self._transport().node, "master"),) if self._has_master else master_addresses(config.masters)
             )
-            settings = self.config.agent_settings(
-                detected.resources, masters, __version__, choice.name, choice.warning, location_of(work_dir), boot_id()
-            )
+            host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking)
+            settings = self.config.agent_settings(detected.resources, masters, __version__, *host)
             return Agent(settings) if self.http is None else self.http.agent(settings, self._transport().node)
 
         runtime.spawn("agent", agent, durable=True)

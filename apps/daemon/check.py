@@ -33,7 +33,8 @@ def check(config: StartConfig, part: ProcessRole) -> list[Finding]:
     if part.role == "master":
         checks["registry"] = _registry
     else:
-        checks |= {"agent_http_port": _agent_http_port, "isolation": _isolation, "resources": _resources}
+        checks |= {"agent_http_port": _agent_http_port, "isolation": _isolation, "disk_image": _disk_image}
+        checks["resources"] = _resources
     found: list[Finding] = []
     for subject, one in checks.items():
         try:
@@ -131,6 +132,13 @@ def _isolation(config: StartConfig, part: ProcessRole) -> Said:
     for name in config.containerizers:
         find(name)
     yield ("warning", choice.warning) if choice.warning else ("ok", choice.name)
+
+
+def _disk_image(config: StartConfig, part: ProcessRole) -> Said:
+    from mesos_actor.isolation.disk.image import needs_image
+
+    if needs_image(config.directory(part.role), config.disk_image):
+        yield "ok", "will be created; the detected disk is then that of the image"
 
 
 def _resources(config: StartConfig, part: ProcessRole) -> Said:

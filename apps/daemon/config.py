@@ -188,6 +188,8 @@ def _zookeeper_url(where: str, value: object) -> str:
     return url
 
 
+MIN_DISK_IMAGE_BYTES = 64 << 20
+
 _READERS: dict[str, Callable[[str, object], Any]] = {
     "masters": config_values.masters,
     "as": config_values.one_of(*get_args(RoleAs)),
@@ -217,12 +219,16 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
     "confine_all": config_values.switch,
     "trust_clients": config_values.switch,
     "container_subnet": config_values.subnet,
+    "disk_image": lambda where, value: config_values.size_bytes(where, value, MIN_DISK_IMAGE_BYTES),
     "log_json": config_values.switch,
     "log_level": config_values.one_of(*get_args(Level)),
 }
 """Setting name, as written in the file -> its parser."""
 
-_AGENTS_OWN = ("isolation", "isolation_warning", "location", "boot_id", "moved", "http_endpoint", "docker_volumes")
+_AGENTS_OWN = (
+    *("isolation", "isolation_warning", "unenforced", "location"),
+    *("boot_id", "moved", "http_endpoint", "docker_volumes"),
+)
 """Fields of AgentSettings that the daemon fills in itself."""
 
 _TABLES = {

@@ -267,6 +267,9 @@ class Daemon:
         return runtime
 
     def _store(self, path: Path) -> SqliteStore:
+        from mesos_actor.isolation.disk.image import mount_image
+
+        mount_image(path.parent, self.config.disk_image)
         if self.part.role == "both":
             return SqliteStore(path, self.reserve.give_up)
         from mesos_actor.apps.daemon.agent_store import open_agents_store, replaced_store

@@ -23,7 +23,7 @@ _DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden")
 """Fields of StartConfig that are not the name of a setting."""
 _AGENTS_ONLY = (
     *("resources", "attributes", "isolation", "cgroup_root", "containerizers"),
-    *("volume_roots", "docker_volumes", "confine_all", "trust_clients", "container_subnet"),
+    *("volume_roots", "docker_volumes", "confine_all", "trust_clients", "container_subnet", "disk_image"),
 )
 
 
@@ -88,6 +88,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Without an access table, do not hide the keys and the work directory from the tasks of clients."""
     container_subnet: str = DEFAULT_SUBNET
     """The subnet for containers on the `bridge` network."""
+    disk_image: int = 0
+    """Bytes of the file system image with project quotas that is created for the agent's directory; 0: none."""
     log_json: bool = False
     log_level: Level = "info"
     master: MasterSettings = MasterSettings()
@@ -141,10 +143,11 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         warning: str = "",
         location: Location = Location(),  # noqa: B008 (frozen)
         boot_id: str = "",
+        unenforced: tuple[str, ...] = (),
     ) -> AgentSettings:
         """Build the agent's settings. `resources` is everything it offers, and `masters` overrides the configured
-        addresses. `isolation` is the isolation chosen on this host, `warning` a note on it for the operator, and
-        `location` the location of the work directory."""
+        addresses. `isolation` is the isolation chosen on this host, `warning` a note on it for the operator,
+        `location` the location of the work directory, and `unenforced` as in AgentInfo."""
         return AgentSettings(
             hostname=self.hostname,
             masters=master_addresses(self.masters) if masters is None else masters,
@@ -153,6 +156,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
             version=version,
             isolation=isolation,
             isolation_warning=warning,
+            unenforced=unenforced,
             location=location,
             boot_id=boot_id,
             moved=self.moved,

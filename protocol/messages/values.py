@@ -432,6 +432,8 @@ class AgentInfo(Value, frozen=True):
     """The HTTP port on the host of `address`; 0: none."""
     capabilities: Few[Id[str]] = ()
     """See capabilities.py."""
+    unenforced: Few[Id[str]] = ()
+    """Why it cannot enforce all limits between teams: `root`, `cgroups`, `project-quotas`, `pid-max`, `docker`."""
 
 
 class TaskReport(Value, frozen=True):

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
+from mesos_actor.isolation.disk.image import mount_image
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
-from mesos_actor.isolation.disk.quota import ProjectQuotas
+from mesos_actor.isolation.disk.quota import ProjectQuotas, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
 from mesos_actor.isolation.linux import LinuxContainerizer
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
@@ -189,3 +190,18 @@ def test_a_volume_cannot_be_filled_beyond_its_project_quota_until_it_is_grown(ex
     assert (fits(14), fits(16)) == (True, False)
     assert not port._tend(TendVolume("limit", volume, 20 * MIB)).error
     assert (fits(29), fits(31)) == (True, False)
+
+
+@pytest.mark.usefixtures("_only_in_the_machine")
+def test_a_disk_image_has_project_quotas_and_is_mounted_again_after_a_reboot(tmp_path: Path) -> None:
+    subprocess.run(["modprobe", "-a", "loop", "ext4", "quota_v2"], check=False)
+    mount_image(tmp_path, 64 * MIB)
+    (tmp_path / "state").touch()
+    mount_image(tmp_path, 64 * MIB)  # a restart
+    subprocess.run(["umount", str(tmp_path)], check=True)
+    assert [(path.name, path.stat().st_blocks * 512 >= 64 * MIB) for path in tmp_path.iterdir()] == [("disk.img", True)]
+
+    mount_image(tmp_path, 0)
+
+    assert ((tmp_path / "state").exists(), why_no_quotas(tmp_path)) == (True, "")
+    subprocess.run(["umount", str(tmp_path)], check=True)

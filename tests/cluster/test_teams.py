@@ -84,6 +84,9 @@ def follow_the_guide(cluster: Cluster) -> None:
         for wanted in expected.splitlines():
             pattern = ".*".join(" +".join(map(re.escape, part.split())) for part in wanted.split("..."))
             assert re.search(f"^{pattern}", done.stdout, re.MULTILINE), (line, done.stdout)
+        if " access set olga " in line:
+            (agent,) = cluster.rows("agents")
+            assert done.stdout.count(f"warning: {agent['hostname']}: ") == len(agent["unenforced"]), done.stdout
 
 
 def check_what_a_task_reaches(cluster: Cluster) -> None:

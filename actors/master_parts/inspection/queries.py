@@ -258,6 +258,7 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
         "version": info.version,
         "isolation": info.isolation,
         "warning": info.warning,
+        "unenforced": list(info.unenforced),
         "mode": agent_mode(view.cluster, agent),
         "cordon": agent.cordon,
     }

@@ -1,0 +1,32 @@
+"""Finds what this host lacks to enforce the limits between teams (AgentInfo.unenforced)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from pathlib import Path
+
+from mesos_actor.isolation.disk.quota import why_no_quotas
+from mesos_actor.isolation.privacy.plan import can_fix_projects
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.team_limits import MEM_PER_PID_BYTES
+
+PID_MAX = Path("/proc/sys/kernel/pid_max")
+HIGHEST_PID_MAX = 1 << 22
+
+
+def unenforced(
+    work_dir: Path, resources: Resources, isolation: str, containerizers: Collection[str], pid_max: Path = PID_MAX
+) -> tuple[str, ...]:
+    """Return the names of the unmet requirements of an agent that offers `resources`. Raises OSError."""
+    disks = {work_dir, *(Path(one.details.root) for one in resources if one.details and one.details.root)}
+    # Tasks may then take half of the process ids.
+    needed_pids = min(HIGHEST_PID_MAX, 2 * resources.mem_bytes() // MEM_PER_PID_BYTES)
+    lacking = {
+        "root": os.geteuid() != 0,
+        "cgroups": isolation != "cgroups",
+        "project-quotas": not can_fix_projects() or any(map(why_no_quotas, disks)),
+        "pid-max": not pid_max.exists() or int(pid_max.read_text()) < needed_pids,
+        "docker": "docker" in containerizers,
+    }
+    return tuple(name for name, is_lacking in lacking.items() if is_lacking)

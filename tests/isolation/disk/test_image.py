@@ -1,0 +1,37 @@
+"""When no disk image is made, and what an agent then reports. tests/cgroup/test_disk_limits.py mounts one."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.isolation.disk.image import mount_image
+from mesos_actor.isolation.disk.quota import why_no_quotas
+from mesos_actor.isolation.unenforced import unenforced
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.resources.bundle import Resources
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts an image")
+@pytest.mark.parametrize(("files", "text"), [(["state.sqlite3"], "would hide its files"), ([], "give a smaller size")])
+def test_an_image_needs_an_empty_directory_and_free_space(tmp_path: Path, files: list[str], text: str) -> None:
+    if not why_no_quotas(tmp_path):
+        pytest.skip("this file system has project quotas")
+    for name in files:
+        (tmp_path / name).touch()
+
+    with pytest.raises(ConfigError, match=text):
+        mount_image(tmp_path, 1 << 60)
+    assert [path.name for path in tmp_path.iterdir()] == files
+
+
+def test_an_agent_names_what_its_host_lacks(tmp_path: Path) -> None:
+    (pid_max := tmp_path / "pid_max").write_text("32768\n")
+
+    def lacking(mem_mib: int, isolation: str, *containerizers: str) -> set[str]:
+        return set(unenforced(Path("/proc"), Resources.of(mem=mem_mib), isolation, containerizers, pid_max)) - {"root"}
+
+    assert lacking(4_096, "cgroups") == {"project-quotas"}
+    assert lacking(4_097, "process", "docker") == {"project-quotas", "pid-max", "cgroups", "docker"}

@@ -46,8 +46,8 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long a new leader waits for all agents to report their tasks before it makes offers to roles with a limit,
     or preempts (Mesos: 10 min or 80 % of the agents, for all roles)."""
     default_limit_permille: int = 750
-    """While the access table has several teams, the share of each resource that a top-level role may consume unless its
-    quota has a limit for that resource. 1,000: no default limit."""
+    """While the access table has several teams, the share of each resource that a team or a top-level role may consume
+    unless its quota has a limit for that resource. 1,000: no default limit."""
     preemption_max_grace_ms: int = 30_000
     """A preempted task has its own grace period between TERM and KILL, but at most this."""
     demand_patience_ms: int = 10_000

@@ -89,6 +89,22 @@ class Access:
         """The number of teams that have a role of their own; 0 if the table is not enforced."""
         self.top_roles = frozenset(role for own in tops.values() for role in own)
         """The top-level roles that the table lists."""
+        self.first_roles = {
+            name: self._teams.get(name, DEFAULT_ROLE).removeprefix(GROUP_PREFIX)
+            for name, own in tops.items()
+            if own and not self.has(name, "all")
+        }
+        """Principal -> the role that names its team, or `*` if it has no other. Without those with the right `all`."""
+        users: dict[str, set[str]] = {}
+        for name, team in self.first_roles.items():
+            for role in tops[name]:
+                users.setdefault(role, set()).add(team)
+        self.role_owners = {
+            role: role if role in teams else min(teams)
+            for role, teams in users.items()
+            if role in teams or len(teams) == 1
+        }
+        """Top-level role -> the team that it names, or else the only team that may use it."""
 
     def home_of(self, principal: str) -> str:
         """The team for which the principal's use of shared bounds counts, whatever role it acts in: `@ROLE`, with its

@@ -34,6 +34,7 @@ from mesos_actor.simulation.checks.starvation import STARVATION
 from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
 from mesos_actor.simulation.checks.task_queues import QueuedTasksTakeTurns
 from mesos_actor.simulation.checks.tasks import TASKS
+from mesos_actor.simulation.checks.team_shares import TEAM_SHARES
 from mesos_actor.simulation.checks.user_actors import ActorInvariants
 from mesos_actor.simulation.checks.volumes import VOLUMES
 from mesos_actor.simulation.cluster.agents import Runs
@@ -55,6 +56,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *ACCESS,
     CordonsAreRespected,
     *SHARING,
+    *TEAM_SHARES,
     *STARVATION,
     QuarantineNeedsEvidence,
     *VOLUMES,

@@ -19,10 +19,12 @@ from mesos_actor.protocol.resources.bundle import Resource, Resources
 class Claim:
     """Resources that are kept for `client` on one agent, until it has launched tasks on them."""
 
-    __slots__ = ("client", "is_weak", "vector")
+    __slots__ = ("client", "fills", "is_weak", "vector")
 
-    def __init__(self, client: RoleMember, vector: Vector, is_weak: bool) -> None:
+    def __init__(self, client: RoleMember, vector: Vector, is_weak: bool, fills: bool) -> None:
         self.client = client
+        self.fills = fills
+        """Whether the client's team will fill the agent with it (filled_hosts.py)."""
         self.vector = vector
         self.is_weak = is_weak
         """Whether it yields to roles that are below their guarantee."""

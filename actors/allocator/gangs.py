@@ -33,8 +33,8 @@ def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> lis
         if (part := _part(state, client, wanted, pool, missing)) is not None:
             parts.append(part)
             _charge(state, client, part[1], 1)
-            if state.filled is not None:
-                state.filled.planned += state.filled.would_fill(client.top_role, pool, part[1])
+            if state.filled is not None and pool not in state.filled.of_team.get(client.team, ()):
+                state.filled.planned += state.filled.would_fill(client.team, pool, part[1])
             missing = [count - placed for count, placed in zip(missing, part[2], strict=True)]
             if not any(missing):
                 break
@@ -68,3 +68,5 @@ def _charge(state: AllocatorState, client: RoleMember, bundle: Bundle, sign: int
     """Count a planned offer against the quotas, or take that back. The role's own reservations count already."""
     if client.account is not None:
         client.account.charge(state.kinds.vector(bundle[0] - bundle[0].reserved(client.account.role)), sign)
+    if state.filled is not None:
+        state.filled.teams.charge(client, state.kinds.vector(bundle[0].unreserved()), sign)

@@ -68,6 +68,7 @@ class RoleMember(Node):
         "holds",
         "role",
         "scopes",
+        "team",
         "top_role",
         "unanswered",
         "waits_since",
@@ -80,6 +81,8 @@ class RoleMember(Node):
         self.role = role
         parts = role.split("/")
         self.top_role = parts[0]
+        self.team = ""
+        """The team for whose default limit its holdings count (team_book.py); empty if there is none."""
         self.scopes = frozenset(["*", *("/".join(parts[:n]) for n in range(1, len(parts) + 1))])
         """The roles whose reservations it may use, and REVOCABLE if it takes such resources."""
         self.account: Account | None = None

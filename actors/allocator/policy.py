@@ -77,7 +77,8 @@ class Policy:
     def set_priority(self, framework: FrameworkId, principal: str, priority: int) -> None:
         """Set the owner and the priority of a known framework."""
         known = self.state.frameworks[framework]
-        known.principal, known.priority = principal, priority
+        known.priority = priority
+        self.state.set_principal(known, principal)
         (self.state.prioritized.add if priority else self.state.prioritized.discard)(framework)
 
 

@@ -25,14 +25,27 @@ Charges: TypeAlias = "tuple[tuple[Account, Vector], ...]"
 
 
 class DefaultLimit(NamedTuple):
-    """The limit of top-level roles on each regular kind for which their quota names none."""
+    """The limit of top-level roles on each regular kind for which their quota names none, and of teams (team_book.py).
+    A team has the name of a top-level role."""
 
     roles: frozenset[str]
     permille: int
     """Of the cluster's total. The limit is rounded up to a whole unit, and is at least what the role is guaranteed."""
+    teams: Mapping[str, str]
+    """Principal -> its team."""
+    owners: Mapping[str, str]
+    """Top-level role -> the team whose role it is. A role that teams only share is left out."""
+
+    def share_of(self, total: int) -> int:
+        """The limit on a kind of which there are `total` thousandths."""
+        return -(-total * self.permille // (1_000 * MILLI)) * MILLI
+
+    def team_of(self, principal: str, top_role: str) -> str:
+        """The team for which the principal's work counts: its own or else that of the role. Empty: none."""
+        return self.teams.get(principal) or (top_role if top_role in self.roles else "")
 
 
-NO_DEFAULT_LIMIT = DefaultLimit(frozenset(), 1_000)
+NO_DEFAULT_LIMIT = DefaultLimit(frozenset(), 1_000, {}, {})
 
 
 class Meter:
@@ -194,7 +207,11 @@ class QuotaBook:
         for role in sorted(quotas):
             self.accounts[role] = Account(quotas[role], self.account_of(role), self.places, is_paused)
         self.guaranteed = [account for account in self.accounts.values() if account.guaranteed]
-        self.default_permille = default_limit.permille
+        self._default_limit = default_limit
+        self.guarantees = {
+            role: {meter.place: meter.headroom for meter in self.accounts[role].meters} for role in default_limit.roles
+        }
+        """Role with the default limit -> its guarantee of each kind, including those below it."""
         self.by_default = {
             meter: meter.headroom
             for role in default_limit.roles
@@ -217,7 +234,7 @@ class QuotaBook:
 
     def set_default_limits(self, totals: Vector) -> None:
         for meter, guarantee in self.by_default.items():
-            meter.limit = max(guarantee, -(-totals[meter.place] * self.default_permille // (1_000 * MILLI)) * MILLI)
+            meter.limit = max(guarantee, self._default_limit.share_of(totals[meter.place]))
 
     def hand_over(self, agent: str, account: Account, vector: Vector) -> bool:
         """Note that a framework of `account` now holds `vector` on the agent, if that is exactly the agent's idle

@@ -69,16 +69,6 @@ def is_useless(bundle: Bundle, withheld: Iterable[int]) -> bool:
     return any(not bundle[1][place] for place in withheld) and not bundle[0].revocable()
 
 
-def has_no_room(client: RoleMember, zero: Vector) -> bool:
-    """Whether the quotas keep all unreserved resources from the client, or so much that none of its tasks fits."""
-    if client.account is None or REVOCABLE in client.scopes:
-        return False
-    room = client.account.room(zero)
-    if client.wanted is not None and not client.wanted.fits(tuple(room)):
-        return True
-    return not all(room[place] for place in ESSENTIAL)
-
-
 def quota_text(book: QuotaBook, account: Account, wanted: Vector) -> str:
     """Which limit or headroom leaves the account less than `wanted`, in words."""
     names = {place: name for name, place in book.places.items()}

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from operator import add
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.allocator.filled_hosts import FilledHosts
+from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
 from mesos_actor.actors.allocator.interface import Refusal
 from mesos_actor.actors.allocator.nodes import FrameworkState, Group, RoleMember, RoleNode
-from mesos_actor.actors.allocator.quota_book import QuotaBook
-from mesos_actor.actors.allocator.quota_rules import idle_charges, quota_text, within_quota
+from mesos_actor.actors.allocator.quota_book import Account, QuotaBook
+from mesos_actor.actors.allocator.quota_rules import ESSENTIAL, idle_charges, quota_text, within_quota
 from mesos_actor.actors.allocator.role_tree import RoleTree
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.allocator.suitability import Suitability
@@ -77,12 +76,10 @@ def _why(
         return "too-small", f"{bundle[0]} holds no task that it still asks for"
     obstacle = state.offer_for(client, pool)
     if obstacle == "quota" and state.book is not None and client.account is not None:
-        allowed = within_quota(client.account, bundle, state.kinds)
-        filled = state.filled if allowed is not None and state.is_useful(client, allowed[1]) else None
-        if filled is not None and allowed is not None and filled.would_fill(client.top_role, pool, allowed):
-            return "quota", filled.text(client.top_role)
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()
-        return "quota", quota_text(state.book, client.account, wanted)
+        return "quota", _team_text(state, client, client.account, pool, bundle) or quota_text(
+            state.book, client.account, wanted
+        )
     if obstacle == "claimed":
         return "claimed", f"what is free is kept for a waiting task in role '{state.claims[pool].client.role}'"
     if obstacle == "hoarding":
@@ -98,6 +95,21 @@ def _why(
     if client.wanted is not None and client.wanted.is_gang:
         return "gang", "a part of its gang fits here; nothing is offered until all of it fits somewhere"
     return "share", "it is open to the framework; others with a smaller share go first"
+
+
+def _team_text(state: AllocatorState, client: RoleMember, account: Account, pool: AgentPool, bundle: Bundle) -> str:
+    """Which limit of the client's team withholds `bundle`; empty if the quotas of its role do."""
+    allowed, filled = within_quota(account, bundle, state.kinds), state.filled
+    if filled is None or allowed is None or not state.is_useful(client, allowed[1]):
+        return ""
+    least = (
+        [place in ESSENTIAL for place in range(len(allowed[1]))] if client.wanted is None else client.wanted.smallest()
+    )
+    if text := filled.teams.text(client, least):
+        return text
+    return (
+        filled.text(client.team) if filled.is_barred(client, pool, allowed) else filled.teams.text(client, allowed[1])
+    )
 
 
 def _holders(pool: AgentPool) -> str:
@@ -133,11 +145,10 @@ def check(state: AllocatorState) -> None:
     _check_roles(state.tree, zero)
     if state.book is not None:
         _check_book(state, state.book)
-    if state.book is not None and state.filled is not None:
-        fresh = FilledHosts(state.book, state.default_limit.roles, state.kinds)
-        for pool in state.agents.values():
-            fresh.count(pool)
-        assert (fresh.of_team, fresh.hosts.keys()) == (state.filled.of_team, state.filled.hosts.keys())
+    if state.book is not None and (kept := state.filled) is not None and (fresh := state.count_teams(state.book)):
+        assert (fresh.of_team, fresh.hosts.keys()) == (kept.of_team, kept.hosts.keys())
+        assert (fresh.teams.usable, fresh.teams.held) == (kept.teams.usable, kept.teams.held)
+        assert fresh.teams.reserved == kept.teams.reserved
 
 
 def _check_book(state: AllocatorState, book: QuotaBook) -> None:

@@ -14,7 +14,7 @@ from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
 from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH, VISITS_PER_RUN, Part, place_gang
 from mesos_actor.actors.allocator.interface import Allocation
 from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.quota_rules import OwedRoles, has_no_room
+from mesos_actor.actors.allocator.quota_rules import OwedRoles
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.protocol.resources.details import REVOCABLE
 
@@ -135,7 +135,7 @@ class _Run:
                 found = client, parts
                 break
         for client in without_room:
-            if client.entry is not None and has_no_room(client, self.state.kinds.zero):
+            if client.entry is not None and self.state.has_no_room(client):
                 self.state.tree.leave(client)
                 self._without_room.append(client)
         return found

@@ -17,10 +17,11 @@ from mesos_actor.actors.allocator.filters import FilterBook
 from mesos_actor.actors.allocator.idle_offers import IdleOffers
 from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
 from mesos_actor.actors.allocator.outstanding_limit import OutstandingOfferLimit
-from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, QuotaBook
+from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, UNLIMITED, QuotaBook
 from mesos_actor.actors.allocator.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.allocator.role_tree import RoleTree
 from mesos_actor.actors.allocator.suitability import Suitability
+from mesos_actor.actors.allocator.team_book import TeamBook
 from mesos_actor.actors.allocator.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
@@ -136,19 +137,36 @@ class AllocatorState:
         wants = wants and not self.suitability.exclusion(client.wanted, agent)
         return wants and not any(one.resources.contains(resources) for one in client.filters.get(agent, ()))
 
+    def room(self, client: RoleMember) -> list[int]:
+        """How much more of each unreserved kind the quotas and the limit of its team allow `client`."""
+        room = [UNLIMITED] * len(self.totals) if client.account is None else client.account.room(self.kinds.zero)
+        return room if self.filled is None else list(map(min, room, self.filled.teams.room(client)))
+
+    def has_no_room(self, client: RoleMember) -> bool:
+        """Whether `room` keeps all unreserved resources from the client, or so much that none of its tasks fits."""
+        if client.account is None or REVOCABLE in client.scopes:
+            return False
+        room = self.room(client)
+        if client.wanted is not None and not client.wanted.fits(tuple(room)):
+            return True
+        return not all(room[place] for place in ESSENTIAL)
+
     def offer_for(self, client: RoleMember, pool: AgentPool) -> Bundle | str:
         """All that `client` may be offered on the agent now, or the `Refusal` reason why that is nothing."""
         whole = bundle = pool.offerable(client)
         if not self.is_useful(client, whole[1]):
             return "too-small"
         if self.claims and (claim := self.claims.get(pool)) is not None and claim.binds(client):
-            bundle = trimmed(whole, tuple(map(sub, pool.free_vector, claim.vector)), self.kinds)
+            kept = claim.vector
+            if self.filled is not None and client.team != claim.client.team:
+                kept = self.filled.kept(claim, pool)
+            bundle = trimmed(whole, tuple(map(sub, pool.free_vector, kept)), self.kinds)
             if not self.is_useful(client, bundle[1]) or is_useless(bundle, (at for at in ESSENTIAL if whole[1][at])):
                 return "claimed"
         if client.account is not None and self.book is not None:
             cut = within_quota(client.account, bundle, self.kinds)
             if self.filled is not None and cut is not None:
-                cut = self.filled.cut(client.top_role, pool, cut)
+                cut = self.filled.cut(client, pool, cut)
             if cut is not bundle:
                 self.book.is_holding_back = True
                 if cut is None or not self.is_useful(client, cut[1]):
@@ -177,9 +195,19 @@ class AllocatorState:
         if client is None:
             client = state.clients[role] = self.tree.add_client(framework, role)
             client.account = None if self.book is None else self.book.account_of(role)
+            client.team = self.default_limit.team_of(state.principal, client.top_role)
             if state.takes_revocable:
                 client.scopes |= {REVOCABLE}
         return client
+
+    def set_principal(self, state: FrameworkState, principal: str) -> None:
+        """Set the owner of a framework, and so the team of its clients."""
+        state.principal, has_moved = principal, False
+        for client in state.clients.values():
+            before, client.team = client.team, self.default_limit.team_of(principal, client.top_role)
+            has_moved |= client.team != before and client.holds > 0
+        if has_moved and self.book is not None:  # agents had reported its tasks before it was known
+            self.open_book(self.book.is_paused)
 
     def settle(self, client: RoleMember) -> None:
         """Let `client` compete if it is eligible. Remove it if it is no longer needed and holds no resources."""
@@ -234,20 +262,27 @@ class AllocatorState:
         """Count all consumption again, after the quotas or the kinds have changed."""
         is_needed = self.quotas or self.default_limit.roles
         self.book = book = QuotaBook(self.quotas, self.kinds, is_paused, self.default_limit) if is_needed else None
-        teams = self.default_limit.roles
-        self.filled = FilledHosts(book, teams, self.kinds) if book is not None and teams else None
         for client in self.tree.clients():
+            client.team = self.default_limit.team_of(self.frameworks[client.framework_id].principal, client.top_role)
             client.account = None if book is None else book.account_of(client.role)
             if client.account is not None:
                 client.account.charge(client.amounts)
+        self.filled = None if book is None else self.count_teams(book)
         if book is not None:
             book.set_totals(self.totals)
             book.set_default_limits(self.totals)
             for pool in self.agents.values():
                 self.count_idle(pool)
-                if self.filled is not None:
-                    self.filled.count(pool)
         self.all_dirty = True
+
+    def count_teams(self, book: QuotaBook) -> FilledHosts | None:
+        """Count from the beginning what each team holds and fills; None if there is no default limit."""
+        if not self.default_limit.roles:
+            return None
+        filled = FilledHosts(book, TeamBook(book, self.quotas, self.default_limit, self.kinds), self.claims, self.kinds)
+        for pool in self.agents.values():
+            filled.count(pool)
+        return filled
 
     def resize(self, pool: AgentPool, total: Resources, attributes: Attributes) -> None:
         """Change an agent's total resources and its attributes."""

@@ -174,8 +174,8 @@ class Preemption:
 
     def _hold(self, ctx: Context, ranges: PriorityRanges) -> None:
         """Start a hold for the client that has starved longest, in each team that has none."""
-        holds = [effort for effort in self.efforts.values() if effort.is_hold]
-        agents, teams = len(self.state.agents), self.cluster.access.team_count
+        holds, filled = [effort for effort in self.efforts.values() if effort.is_hold], self.state.filled
+        agents, teams = len(self.state.agents if filled is None else filled.teams.hosts), self.cluster.access.team_count
         wide, busy = [one for one in holds if len(one.claims) * teams > agents], {one.owner for one in holds}
         starving = self._update_starving(ctx, bool(wide))
         for client, at_us in sorted(self._starving.items(), key=itemgetter(1)):
@@ -299,7 +299,8 @@ class Preemption:
             if hold.client is effort.client or any(site.pool in hold.claims for site in sites):
                 self._end(ctx, hold)
         for site in sites:
-            effort.claims[site.pool] = self.state.claims[site.pool] = Claim(effort.client, site.claimed, effort.is_hold)
+            claim = Claim(effort.client, site.claimed, effort.is_hold, site.fills)
+            effort.claims[site.pool] = self.state.claims[site.pool] = claim
             self.state.filters.drop_agent([effort.client], site.pool.agent_id)
             self.state.touch(site.pool)
         self.efforts[effort.client] = effort
@@ -367,7 +368,7 @@ class Preemption:
         if client not in self.state.waiting:
             return not self.tables.outstanding.count_of(client.framework_id)
         is_answered = client.accepts > effort.accepts or any(pool.agent_id in client.filters for pool in claims)
-        return effort.is_hold and (is_answered or ranges.is_outranked(client) or _exceeds_a_limit(effort))
+        return effort.is_hold and (is_answered or ranges.is_outranked(client) or _exceeds_a_limit(self.state, effort))
 
     def _end(self, ctx: Context, effort: _Effort) -> None:
         """Release the claims. The owner must pause after a preemption if the client has launched nothing, and after
@@ -387,15 +388,18 @@ class Preemption:
             self.pauses[effort.owner] = (failures + 1 if is_unused else 0, ctx.now_us + pause_us)
 
 
-def _exceeds_a_limit(hold: _Effort) -> bool:
-    """Whether the held resources and the role's consumption together are above a limit. Quotas do not count holds, so
-    the role's other frameworks may have used the room since the plan."""
+def _exceeds_a_limit(state: AllocatorState, hold: _Effort) -> bool:
+    """Whether the held resources and the consumption of the role or the team are together above a limit. Limits do not
+    count holds, so other frameworks may have used the room since the plan."""
     account = hold.client.account
     if account is None or len(account.chain) == 1:
         return False
     kept = [tuple(map(min, claim.vector, pool.unreserved_vector())) for pool, claim in hold.claims.items()]
+    team_room = None if state.filled is None else state.filled.teams.room(hold.client)
     for meter in account.meters:
         held = sum(vector[meter.place] for vector in kept)
+        if team_room is not None and held > team_room[meter.place]:
+            return True
         if held and any(outer.consumed + held > outer.limit for outer in meter.chain[1:]):
             return True
     return False

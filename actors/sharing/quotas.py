@@ -77,9 +77,9 @@ class Quotas:
 
     def _default_limit(self) -> DefaultLimit:
         access, permille = self.cluster.access, self.settings.default_limit_permille
-        return (
-            DefaultLimit(access.top_roles, permille) if access.team_count > 1 and permille < 1_000 else NO_DEFAULT_LIMIT
-        )
+        if access.team_count < 2 or permille == 1_000:
+            return NO_DEFAULT_LIMIT
+        return DefaultLimit(access.top_roles, permille, access.first_roles, access.role_owners)
 
     @timer("quota-recovery")
     def check_recovery(self, ctx: Context, _rest: str) -> None:

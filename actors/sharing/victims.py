@@ -47,7 +47,7 @@ class Holding(NamedTuple):
 class Site:
     """One agent in a plan. `holdings` are the possible victims, in the order in which they are chosen."""
 
-    __slots__ = ("claimed", "free", "holdings", "is_unwanted", "pool", "reserved", "taken", "tasks", "victims")
+    __slots__ = ("claimed", "fills", "free", "holdings", "is_unwanted", "pool", "reserved", "taken", "tasks", "victims")
 
     def __init__(
         self, pool: AgentPool, free: Vector, unreserved: Vector, holdings: list[Holding], is_unwanted: bool
@@ -64,7 +64,9 @@ class Site:
         self.claimed: Vector = (0,) * len(free)
         """The number and the resources of the waiting tasks that the plan puts here."""
         self.taken: Vector = self.claimed
-        """By how much the plan changes the unreserved resources that the framework's top-level role holds here."""
+        """By how much the plan changes the unreserved resources that the framework's team holds here."""
+        self.fills = False
+        """Whether the team then fills the agent (filled_hosts.py)."""
 
 
 class Need(NamedTuple):
@@ -84,10 +86,10 @@ class Planner:
         self.evicts = evicts
         self.has_spared = False
         """Whether a task would have been a victim but for its protection."""
-        self._charges: list[tuple[Account, Vector]] = []
+        self._charges: list[tuple[RoleMember, Vector]] = []
         self._planned = state.kinds.zero
         self._filling: set[AgentPool] = set()
-        """The agents with tasks of the plan that the client's top-level role would fill (filled_hosts.py)."""
+        """The agents with tasks of the plan that the client's team would fill (filled_hosts.py)."""
         self._level: Account | None = None
         """The account whose guarantee covers the task that is being placed."""
         meters = () if client.account is None else (one for meter in client.account.meters for one in meter.chain)
@@ -171,8 +173,9 @@ class Planner:
         site.claimed, site.tasks = tuple(map(add, site.claimed, shape)), site.tasks + 1
         if (filled := self._state.filled) is not None:
             site.taken = tuple(map(add, site.taken, map(sub, shape, reserved)))
-            if min(filled.room_after(self._client.top_role, site.pool, site.taken).values(), default=0) < 0:
+            if min(filled.room_after(self._client.team, site.pool, site.taken), default=0) < 0:
                 self._filling.add(site.pool)
+                site.fills = True
         return True
 
     def _choose(self, site: Site, shape: Vector) -> list[Holding] | None:
@@ -199,13 +202,11 @@ class Planner:
 
     def _lacking(self, site: Site, shape: Vector) -> list[int]:
         """The kinds of which the agent, or the quotas, have too little for one more task."""
-        account = self._client.account
-        room = shape if account is None else account.room(self._state.kinds.zero)
-        filled, team = self._state.filled, self._client.top_role
-        if filled is not None and not filled.may_fill(team, site.pool, self._filling):
-            left = filled.room_after(team, site.pool, site.taken)
-            if min(left.values(), default=0) >= 0:  # otherwise it fills the agent already
-                room = [min(amount, left.get(place, amount)) for place, amount in enumerate(room)]
+        room, filled = self._state.room(self._client), self._state.filled
+        if filled is not None and not filled.may_fill(self._client, site.pool, self._filling):
+            left = filled.room_after(self._client.team, site.pool, site.taken)
+            if min(left, default=0) >= 0:  # otherwise it fills the agent already
+                room[: len(left)] = map(min, room, left)
         return [
             place
             for place, amount in enumerate(shape)
@@ -217,18 +218,22 @@ class Planner:
         reserved = map(sub, holding.usable, holding.unreserved)
         site.reserved = tuple(free + sign * more for free, more in zip(site.reserved, reserved, strict=True))
         self._charge(holding.client, tuple(-sign * amount for amount in holding.unreserved))
-        if self._state.filled is not None and holding.client.top_role == self._client.top_role:
+        if self._state.filled is not None and holding.client.team == self._client.team:
             site.taken = tuple(held - sign * less for held, less in zip(site.taken, holding.unreserved, strict=True))
 
     def _charge(self, client: RoleMember, vector: Vector) -> None:
-        if client.account is not None:
-            client.account.charge(vector)
-            self._charges.append((client.account, vector))
+        self._count(client, vector, 1)
+        self._charges.append((client, vector))
 
     def _take_back(self, mark: int) -> None:
         while len(self._charges) > mark:
-            account, vector = self._charges.pop()
-            account.charge(vector, -1)
+            self._count(*self._charges.pop(), -1)
+
+    def _count(self, client: RoleMember, vector: Vector, sign: int) -> None:
+        if client.account is not None:
+            client.account.charge(vector, sign)
+        if self._state.filled is not None:
+            self._state.filled.teams.charge(client, vector, sign)
 
     def _guaranteeing(self, shape: Vector) -> Account | None:
         """The deepest account of the client whose guarantee covers one more task, or None.

@@ -30,7 +30,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
 
 
-def _consumption(master: Master, roles: Collection[str] = ()) -> dict[str, Counter[str]]:
+def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, Counter[str]]:
     """What `roles`, or else the roles with a quota, consume, including offers, from the master's tables."""
     agents = master.cluster.agents.values()
     held = [(role, used) for agent in agents for (_, role), used in agent.used.items()]
@@ -38,7 +38,7 @@ def _consumption(master: Master, roles: Collection[str] = ()) -> dict[str, Count
     return consumption(roles or master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
 
 
-class _OffersInvariant(ClusterInvariant):
+class OffersInvariant(ClusterInvariant):
     """An invariant about the offers of each allocation."""
 
     looks_at: ClassVar[tuple[type[Message] | str, ...]] = ("timer", Accept)
@@ -63,7 +63,7 @@ class _OffersInvariant(ClusterInvariant):
         """Check the offers of one allocation."""
 
 
-class QuotasHold(_OffersInvariant):
+class QuotasHold(OffersInvariant):
     """No offer takes a role above a limit or the default limit, or takes what the guarantee of another top-level
     role needs."""
 
@@ -74,7 +74,7 @@ class QuotasHold(_OffersInvariant):
         self._check_default_limits(master, new)
         if not quotas:
             return
-        consumed, free = _consumption(master), self._free(master)
+        consumed, free = role_consumption(master), self._free(master)
         for offer in (one.offer for one in new):
             own = [quotas[role] for role in lineage(offer.role) if role in quotas]
             is_guaranteed = any(
@@ -104,7 +104,7 @@ class QuotasHold(_OffersInvariant):
                 most = totals[name] * cluster.settings.default_limit_permille // 1_000 + MILLI
                 most = max(most, sum(quota.guarantees.get(name, 0) for quota in quotas))
                 is_limited = any(quota.role == team and name in quota.limits for quota in quotas)
-                if not is_limited and (amount := _consumption(master, [team])[team][name]) > most:
+                if not is_limited and (amount := role_consumption(master, [team])[team][name]) > most:
                     self.fail(f"{offer.offer_id} takes '{team}' to {name} {amount}, beyond the default limit")
 
     def _free(self, master: Master) -> Counter[str]:
@@ -114,37 +114,6 @@ class QuotasHold(_OffersInvariant):
             free.subtract(master.cluster.in_use(agent).unreserved().scalars())
         free.subtract(total(one.offer.resources for one in master.offers.all()).unreserved().scalars())
         return free
-
-
-class NoTeamFillsEveryHost(_OffersInvariant):
-    """No offer gives a team without a quota more than the default limit's share of the cpus, memory or disk of one more
-    host, if it has that on the same share of the hosts already, or on all others."""
-
-    name = "no-team-fills-every-host"
-
-    def judge(self, master: Master, new: list[Outstanding]) -> None:
-        cluster = master.cluster
-        if cluster.access.team_count < 2 or (permille := cluster.settings.default_limit_permille) == 1_000:
-            return
-        teams = {lineage(one.offer.role)[0] for one in new} & cluster.access.top_roles
-        for team in sorted(teams - {lineage(role)[0] for role in cluster.quotas}):
-            filled, count = self._filled(master, team, ()), len(cluster.agents)
-            most = max(1, min(count - 1, -(-count * permille // 1_000)))
-            if filled > most and filled > self._filled(master, team, {one.offer.offer_id for one in new}):
-                self.fail(f"offers let '{team}' fill {filled} of {count} hosts")
-
-    def _filled(self, master: Master, team: str, ignored: Collection[str]) -> int:
-        """How many hosts the team fills, without the offers `ignored`."""
-        offers = [one.offer for one in master.offers.all() if one.offer.offer_id not in ignored]
-        count, permille = 0, master.cluster.settings.default_limit_permille
-        for agent in master.cluster.agents.values():
-            held = [(role, used) for (_, role), used in agent.used.items()]
-            held += [(offer.role, offer.resources) for offer in offers if offer.agent_id == agent.agent_id]
-            own = total(some for role, some in held if lineage(role)[0] == team).unreserved().scalars()
-            whole = agent.total.unreserved().scalars()
-            is_over = (own.get(name, 0) * 1_000 > whole.get(name, 0) * permille for name in ("cpus", "mem", "disk"))
-            count += "cpus" in whole and any(is_over)
-        return count
 
 
 class PreemptionIsJustified(ClusterInvariant):
@@ -172,7 +141,7 @@ class PreemptionIsJustified(ClusterInvariant):
 
     def _is_justified(self, master: Master, owner: FrameworkEntry, task: TaskEntry) -> bool:
         quotas = {str(role): quota.guarantees for role, quota in master.cluster.quotas.items() if quota.guarantees}
-        consumed = _consumption(master)
+        consumed = role_consumption(master)
         is_protected = task.role in quotas and all(consumed[task.role][k] <= v for k, v in quotas[task.role].items())
         for other in master.cluster.frameworks.values():
             for role in (demand.role for demand in other.demands):
@@ -187,12 +156,12 @@ class PreemptionIsJustified(ClusterInvariant):
         return False
 
 
-class GangsAreWhole(_OffersInvariant):
+class GangsAreWhole(OffersInvariant):
     """A gang is offered resources for all of its tasks or for none, so two gangs never wait for each other's offers.
     The master launches all of its tasks or none."""
 
     name = "gangs-are-whole"
-    looks_at = (*_OffersInvariant.looks_at, AcceptGang)
+    looks_at = (*OffersInvariant.looks_at, AcceptGang)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
@@ -243,7 +212,7 @@ class GangsKnowTheirPeers(ClusterInvariant):
                 self.fail(f"{message.container_id} on {here} is told that it is rank {rank} of {hosts}")
 
 
-class DemandIsServed(_OffersInvariant):
+class DemandIsServed(OffersInvariant):
     """A framework whose declared demand fits its quota is passed over in a bounded number of allocations:
     STARVATION_RUNS + 1 for each framework that waits. It is passed over if another gets an offer that it could have
     used. A team that goes last because of its idle offers has no such right."""
@@ -272,15 +241,14 @@ class DemandIsServed(_OffersInvariant):
 
     def _could_use(self, state: AllocatorState, client: RoleMember, offer: Offer) -> bool:
         vector, wanted = state.kinds.vector(offer.resources.for_role(client.role)), client.wanted
-        if client.account is not None:
-            vector = tuple(map(min, vector, client.account.room(state.kinds.zero)))
+        vector = tuple(map(min, vector, state.room(client)))
         is_open = offer.agent_id not in client.filters and state.agents[offer.agent_id] not in state.claims
         if wanted is None or wanted.is_gang or state.offer_limit.is_set:
             return False
         return is_open and wanted.fits(vector)
 
 
-class OnlySpareResourcesAreLent(_OffersInvariant):
+class OnlySpareResourcesAreLent(OffersInvariant):
     """Revocable resources are offered only to frameworks that ask for them, and only as far as the agent reported."""
 
     name = "only-spare-resources-are-lent"
@@ -341,7 +309,6 @@ class LentResourcesReturn(ClusterInvariant):
 
 SHARING: tuple[type[ClusterInvariant], ...] = (
     QuotasHold,
-    NoTeamFillsEveryHost,
     PreemptionIsJustified,
     GangsAreWhole,
     GangsKnowTheirPeers,

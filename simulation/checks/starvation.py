@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.allocator.quota_rules import has_no_room
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.allocator.vectors import Vector
 from mesos_actor.actors.master import Master
@@ -124,7 +123,7 @@ class WideHoldsYield(_AmongTeams):
             if widths[claim.client] * master.cluster.access.team_count > len(state.agents) and not state.prioritized:
                 for client in _wanting(master, state, claim.client.top_role, pool.agent_id, pool.unreserved_vector()):
                     is_new = client.top_role not in self._holders and not any(state.tree.roles[client.top_role].amounts)
-                    if is_new and not state.quotas and not has_no_room(client, state.kinds.zero):
+                    if is_new and not state.quotas and not state.has_no_room(client):
                         self._since_us[client] = known.get(client, now_us)
         for client, since_us in self._since_us.items():
             if now_us - since_us > (settings.hold_timeout_ms + settings.demand_patience_ms) * 1_000 + SLACK_US:

@@ -52,8 +52,8 @@ _NAMES_NOBODY = frozenset(
     | {"share", "suppressed", "too-small"}
 )
 """The reasons whose texts are about the framework itself. The text of any other reason is hidden."""
-_OWN_QUOTA = ("role '", "the cluster has only ")
-"""The beginnings of the texts of the reason `quota` that name only the framework's role or its parents."""
+_OWN_QUOTA = ("role '", "team '", "the cluster has only ")
+"""The beginnings of the texts of the reason `quota` that name only the framework's team, role or its parents."""
 
 
 def _numbered(rows: Iterable[Row], after: int) -> Iterator[Candidate]:

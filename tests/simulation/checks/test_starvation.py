@@ -10,7 +10,6 @@ import pytest
 from mesos_actor.actors.allocator.filled_hosts import FilledHosts
 from mesos_actor.actors.allocator.idle_offers import IdleOffers
 from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.allocator.quota_book import QuotaBook
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.master_parts import offers as offers_part
 from mesos_actor.actors.schedulers.service import Service
@@ -272,7 +271,7 @@ def test_other_late_offers_and_claimants_hide_no_waiting_framework(monkeypatch: 
 # -- the default limit
 
 
-def a_team_leaves_room_for_others() -> None:
+def test_a_team_leaves_room_for_others() -> None:
     sim = among_teams(2)
     floods = [submit(sim, 9, 999, role, by=name) for role, name in (("lab/a", "eve"), ("lab/b", "mallory"))]
 
@@ -375,7 +374,6 @@ PLANTED: dict[str, tuple[Callable[[], None], object, str, object]] = {
     ),
     "idle-offers-are-bounded": (idle_offers_cost_little, IdleOffers, "charge", lambda *_: None),
     "no-team-fills-every-host": (complementary_shapes_leave_a_host, FilledHosts, "would_fill", lambda *_: False),
-    "quotas-hold: .* default": (a_team_leaves_room_for_others, QuotaBook, "set_default_limits", lambda *_: None),
 }
 
 

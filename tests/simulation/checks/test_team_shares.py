@@ -49,7 +49,8 @@ def cordon(sim: SimCluster, number: int) -> None:
 def settled(sim: SimCluster, *batches: SimFramework) -> int:
     """How many of their tasks run once nothing more starts."""
     sim.run(0.6)
-    assert isinstance(allocator := sim.leader.allocator, DrfAllocator)
+    allocator = sim.leader.allocator
+    assert isinstance(allocator, DrfAllocator)
     allocator.check()
     return sum(map(running, batches))
 

@@ -43,7 +43,6 @@ because the launcher may be older than the agent.
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -99,19 +98,17 @@ def enter(fields: dict[str, Any]) -> None:
     if fields.get("terminal"):
         terminal.take_control()
     cwd = fields.get("cwd", "")
-    if cwd:
-        with _entering(cwd):
-            _change_directory(cwd)
+    has_own_root = fields.get("root") or fields.get("overlay")
+    if cwd and has_own_root:
+        _change_directory(cwd)
     privileges.reduce(fields)
-    if cwd and not (fields.get("root") or fields.get("overlay")):
-        with _entering(cwd):  # the host has directories that the command's user may not reach
-            if not os.path.samefile(cwd, "."):  # noqa: PTH121
-                raise OSError(errno.ESTALE, "it was replaced meanwhile")
+    if cwd and not has_own_root:  # the host has directories that the command's user may not reach
+        _change_directory(cwd)
 
 
 def _change_directory(path: str) -> None:
     """Follows no link of /proc: with this process's privileges, those lead out of the root and to what is hidden."""
-    with ExitStack() as stack:
+    with _entering(path), ExitStack() as stack:
         stack.callback(os.close, root := os.open("/", _DIRECTORY))
         stack.callback(os.close, directory := open_inside(root, path, _DIRECTORY, ROOT_LINKS))
         os.fchdir(directory)

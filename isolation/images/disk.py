@@ -13,7 +13,7 @@ from mesos_actor.isolation.images.manifest import MAX_JSON_BYTES
 from mesos_actor.isolation.images.tar import FILE, HARD_LINK, SYMLINK, TarReader
 from mesos_actor.isolation.images.unpack import UnpackLimits
 from mesos_actor.isolation.inside import INNER_LINKS, open_inside
-from mesos_actor.isolation.pipeline.fetch import AnyReader, read_if_regular
+from mesos_actor.isolation.pipeline.fetch import UNREADABLE, AnyReader, PrivateReader, read_if_regular
 
 MAX_ARCHIVE_FILES = 10_000
 """Maximum files in an image tarball, which has a few per layer."""
@@ -32,6 +32,15 @@ class Files(Protocol):
 def open_regular(path: str, reader: AnyReader | None, sandbox: str = "") -> IO[bytes]:
     """Open a regular file if `reader` has permission. A relative path must resolve inside `sandbox`, including through
     symlinks. Raises ImageError."""
+    try:
+        return _open_regular(path, reader, sandbox)
+    except ImageError:
+        if isinstance(reader, PrivateReader) and reader.is_of_a_team:
+            raise ImageError(f"{path}: {UNREADABLE}") from None
+        raise
+
+
+def _open_regular(path: str, reader: AnyReader | None, sandbox: str) -> IO[bytes]:
     flags = os.O_PATH | os.O_CLOEXEC
     try:
         file = read_if_regular(os.open(path, flags) if path.startswith("/") else _open_in(sandbox, path, flags))

@@ -6,6 +6,7 @@ written through a symlink, outside the sandbox or beyond the limits.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 import threading
@@ -36,6 +37,10 @@ MEMORY_DIRECTORY = "/dev/shm"
 
 MAX_MEMBERS = 200_000
 """Files, directories and links in one archive."""
+
+
+UNREADABLE = "it is missing on the agent's host, is no regular file, or the task's user may not read it"
+"""The agent opens files with its own rights, so a more exact reason would tell a team which files others have."""
 
 
 class Reader:
@@ -94,6 +99,8 @@ class Sources(NamedTuple):
     """The key directory and the work directory."""
     private: bool = False
     """Whether `hidden` applies: see LaunchContainer."""
+    is_of_a_team: bool = False
+    """Whether every refusal of a file of the host has the text UNREADABLE."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
@@ -121,6 +128,7 @@ class PrivateReader(NamedTuple):
 
     user: Reader | None
     hidden: tuple[Hidden, ...]
+    is_of_a_team: bool = False
 
     def may_read(self, descriptor: int) -> bool:
         """Whether the launch may have this open file of the host."""
@@ -199,10 +207,8 @@ def fetch(
                     name = Path(unquote(urlsplit(uri.path).path)).name
                     source = sources.downloads.open(uri, Path(sandbox).parent, target.left_bytes, cancelled, principal)
                 else:
-                    name, source = _open_local(uri)
+                    name, source = _open_local(uri, sources, owner[2] if owner else None)
                 with source:
-                    if uri.data is None and not uri.is_download:
-                        sources.check_readable(source.fileno(), owner[2] if owner else None)
                     _store(uri, name, source, sandbox, target, owner, cancelled)
             except FetchError as error:
                 text = str(error)
@@ -241,12 +247,20 @@ def _carried(data: bytes) -> Opened:
     return file
 
 
-def _open_local(uri: Uri) -> tuple[str, Opened]:
+def _open_local(uri: Uri, sources: Sources, reader: Reader | None) -> tuple[str, Opened]:
     """The name and the content of a file that needs no download."""
     if uri.data is not None:
         return Path(uri.path).name, _carried(uri.data)
     path = source_of(uri)
-    return path.name, _opened(path)
+    try:
+        with contextlib.ExitStack() as undo:
+            sources.check_readable(undo.enter_context(file := _opened(path)).fileno(), reader)
+            undo.pop_all()
+    except (FetchError, OSError):
+        if sources.is_of_a_team:
+            raise FetchError(UNREADABLE) from None
+        raise
+    return path.name, file
 
 
 def _store(

@@ -16,7 +16,7 @@ import pytest
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
-from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
+from mesos_actor.isolation.pipeline.fetch import UNREADABLE, Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.privacy import cleanup, own_view
 from mesos_actor.isolation.privacy.cleanup import PrivacyCleanup
@@ -154,6 +154,15 @@ def test_a_working_directory_on_the_host_is_entered_only_if_the_user_could(bench
     bench.expect(ContainerExited, command("allowed"))
     inner.parent.chmod(0o700)
     assert "Permission denied" in bench.expect(ContainerFailed, command("refused")).text
+    inner.rmdir()  # only a lookup with the agent's rights would notice
+    assert "Permission denied" in bench.expect(ContainerFailed, command("missing")).text
+
+
+def test_a_refused_file_does_not_tell_whether_it_exists(bench: Bench) -> None:
+    for path in (bench.keys, bench.keys / "key", bench.keys / "none"):
+        fetching = bench.launch("true", None, "", Uri(str(path)))
+        for name in (fetching, bench.launch("true", ContainerSpec(f"oci-archive:{path}"))):
+            assert bench.expect(ContainerFailed, name).text.endswith(UNREADABLE)
 
 
 def test_a_key_directory_that_a_task_has_moved_is_not_shown_to_the_next(bench: Bench) -> None:

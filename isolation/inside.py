@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
+from collections.abc import Callable
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
 
@@ -23,7 +25,7 @@ ROOT_LINKS = linux_calls.RESOLVE_IN_ROOT | linux_calls.RESOLVE_NO_MAGICLINKS
 """For a container's root: follow symlinks as if the directory were `/`."""
 
 MAX_LINKS = 40
-"""Maximum dangling symlinks followed in one path (path_resolution(7): 40)."""
+"""Maximum symlinks followed in one path (path_resolution(7): 40)."""
 _HERE = os.O_PATH | os.O_CLOEXEC
 
 
@@ -52,6 +54,34 @@ def _within(root: int, path: str) -> str:
     if not real.startswith(f"{top}/"):
         raise OSError(errno.EXDEV, "it leads out", path)
     return real[len(top) + 1 :]
+
+
+def open_through(path: str, may_search: Callable[[os.stat_result], bool]) -> int:
+    """Open the host's absolute `path` (O_PATH), looking up names only in directories for which `may_search` is true;
+    EACCES at any other. So neither success nor an error depends on what such a directory holds."""
+    waiting, links, here = path.split("/")[::-1], 0, os.open("/", _HERE)
+    try:
+        while waiting:
+            if not (part := waiting.pop()):
+                continue
+            if stat.S_ISDIR((found := os.fstat(here)).st_mode) and not may_search(found):
+                raise OSError(errno.EACCES, os.strerror(errno.EACCES), path)
+            below = os.open(part, _HERE | os.O_NOFOLLOW, dir_fd=here)
+            if stat.S_ISLNK(os.fstat(below).st_mode):
+                try:
+                    target = os.readlink("", dir_fd=below)
+                finally:
+                    os.close(below)
+                if (links := links + 1) > MAX_LINKS:
+                    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+                waiting += target.split("/")[::-1]
+                below = os.open("/", _HERE) if target.startswith("/") else os.dup(here)
+            os.close(here)
+            here = below
+    except BaseException:
+        os.close(here)
+        raise
+    return here
 
 
 def make_inside(root: int, path: str, *, is_file: bool = False) -> int:

@@ -44,8 +44,7 @@ because the launcher may be older than the agent.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from typing import Any
 
 from mesos_actor.isolation.confinement import mounts, namespaces, privileges, terminal
@@ -97,27 +96,22 @@ def enter(fields: dict[str, Any]) -> None:
         family.become_command(lambda: privileges.reduce_init(fields))
     if fields.get("terminal"):
         terminal.take_control()
-    cwd = fields.get("cwd", "")
-    has_own_root = fields.get("root") or fields.get("overlay")
-    if cwd and has_own_root:
-        _change_directory(cwd)
+    # As in Docker, an image's user need not be able to reach the directory. On the host's files it must be.
+    cwd, has_image = fields.get("cwd", ""), bool(fields.get("root") or fields.get("overlay"))
+    if cwd:
+        _change_directory(cwd if has_image else "/")
     privileges.reduce(fields)
-    if cwd and not has_own_root:  # the host has directories that the command's user may not reach
+    if cwd and not has_image:
         _change_directory(cwd)
 
 
 def _change_directory(path: str) -> None:
-    """Follows no link of /proc: with this process's privileges, those lead out of the root and to what is hidden."""
-    with _entering(path), ExitStack() as stack:
-        stack.callback(os.close, root := os.open("/", _DIRECTORY))
-        stack.callback(os.close, directory := open_inside(root, path, _DIRECTORY, ROOT_LINKS))
-        os.fchdir(directory)
-
-
-@contextmanager
-def _entering(path: str) -> Iterator[None]:
+    """Follows no link of /proc: those lead out of the root and to what is hidden. Raises SpawnError."""
     try:
-        yield
+        with ExitStack() as stack:
+            stack.callback(os.close, root := os.open("/", _DIRECTORY))
+            stack.callback(os.close, directory := open_inside(root, path, _DIRECTORY, ROOT_LINKS))
+            os.fchdir(directory)
     except OSError as error:
         text = f"cannot enter the working directory {path!r} in the container: {error.strerror}"
         raise SpawnError("sandbox", text) from None

@@ -143,7 +143,7 @@ class RootIsolator(BaseIsolator):
         """The permissions with which a local image is read. A relative path stays in the launch's own sandbox."""
         user = host_identity(launch)
         if launch.private and parse_image_reference(spec.image).path.startswith("/"):
-            return PrivateReader(user, self._hidden, launch.is_of_a_team)
+            return PrivateReader(user, self._hidden)
         return user
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:

@@ -89,16 +89,14 @@ def _stop_signal(text: str) -> int:
 def resolve_user(user: str, passwd: str, group: str) -> ImageUser:
     """Resolve `USER[:GROUP]` (names or numbers) with the image's /etc/passwd and /etc/group. Empty means root.
 
-    As in Docker, a numeric user without an entry gets root's group and the home `/`. A trailing `:` is ignored. Raises
-    CommandError.
+    As in Docker, a number is never taken for a name, and a numeric user without an entry gets root's group and the home
+    `/`. A trailing `:` is ignored. Raises CommandError.
     """
     name, _, group_name = user.partition(":")
     users = [line for line in _lines(passwd, 7) if _number(line[2]) is not None and _number(line[3]) is not None]
     groups = [line for line in _lines(group, 4) if _number(line[2]) is not None]
-    entry = next((line for line in users if name and line[0] == name), None)
     number = _number(name or "0")
-    if entry is None and number is not None:
-        entry = next((line for line in users if int(line[2]) == number), None)
+    entry = next((line for line in users if (line[0] == name if number is None else int(line[2]) == number)), None)
     if entry is not None:
         found = ImageUser(int(entry[2]), int(entry[3]), (), entry[5] or "/")
     elif number is not None:
@@ -106,7 +104,9 @@ def resolve_user(user: str, passwd: str, group: str) -> ImageUser:
     else:
         raise CommandError(f"user: the image's /etc/passwd has no user {name!r}; give a number, or a user that it has")
     if group_name:
-        gid = next((int(line[2]) for line in groups if line[0] == group_name), _number(group_name))
+        gid = _number(group_name)
+        if gid is None:
+            gid = next((int(line[2]) for line in groups if line[0] == group_name), None)
         if gid is None:
             raise CommandError(f"user: the image's /etc/group has no group {group_name!r}; give a number")
         found = msgspec.structs.replace(found, gid=gid)

@@ -33,17 +33,9 @@ def open_regular(path: str, reader: AnyReader | None, sandbox: str = "") -> IO[b
     """Open a regular file if `reader` has permission. A relative path must resolve inside `sandbox`, including through
     symlinks. Raises ImageError."""
     try:
-        return _open_regular(path, reader, sandbox)
-    except ImageError:
-        if isinstance(reader, PrivateReader) and reader.is_of_a_team:
-            raise ImageError(f"{path}: {UNREADABLE}") from None
-        raise
-
-
-def _open_regular(path: str, reader: AnyReader | None, sandbox: str) -> IO[bytes]:
-    flags = os.O_PATH | os.O_CLOEXEC
-    try:
-        file = read_if_regular(os.open(path, flags) if path.startswith("/") else _open_in(sandbox, path, flags))
+        file = read_if_regular(_find(path, reader, sandbox))
+    except PermissionError:
+        raise ImageError(f"{path}: {UNREADABLE}") from None
     except OSError as error:
         where = path if path.startswith("/") else f"{path} in the task's sandbox"
         raise from_os_error(f"{where}: cannot open", error) from None
@@ -51,11 +43,14 @@ def _open_regular(path: str, reader: AnyReader | None, sandbox: str) -> IO[bytes
         raise ImageError(f"{path}: it is not a regular file")
     if reader is not None and not reader.may_read(file.fileno()):
         file.close()
-        raise ImageError(f"{path}: the task's user may not read it")
+        raise ImageError(f"{path}: {UNREADABLE}")
     return file
 
 
-def _open_in(sandbox: str, path: str, flags: int) -> int:
+def _find(path: str, reader: AnyReader | None, sandbox: str) -> int:
+    flags = os.O_PATH | os.O_CLOEXEC
+    if path.startswith("/"):
+        return reader.find(path) if isinstance(reader, PrivateReader) else os.open(path, flags)
     top = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         return open_inside(top, path, flags, INNER_LINKS)

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
+from mesos_actor.isolation.inside import open_through
 from mesos_actor.isolation.pipeline.archive_process import ArchiveOrder, unpack_apart
 from mesos_actor.isolation.pipeline.downloads import Downloads, Opened, verify
 from mesos_actor.isolation.pipeline.fetch_target import (
@@ -35,12 +36,13 @@ MAX_BYTES = 16 << 30
 MEMORY_DIRECTORY = "/dev/shm"
 """A file system in memory, which holds the tasks' secrets."""
 
+OF_OTHER_TASKS = ("/proc", "/sys", MEMORY_DIRECTORY)
+"""Directories in which the agent sees other tasks. A private launch fetches nothing from them."""
+
+UNREADABLE = "the task's user may not read it"
+
 MAX_MEMBERS = 200_000
 """Files, directories and links in one archive."""
-
-
-UNREADABLE = "it is missing on the agent's host, is no regular file, or the task's user may not read it"
-"""The agent opens files with its own rights, so a more exact reason would tell a team which files others have."""
 
 
 class Reader:
@@ -57,6 +59,10 @@ class Reader:
             return bool(found.st_mode & (bit << 3))
         return bool(found.st_mode & bit)
 
+    def may_search(self, directory: os.stat_result) -> bool:
+        """Whether the permission bits allow this user to look up names in the directory."""
+        return self._may(directory, 1)
+
     def may_read(self, descriptor: int) -> bool:
         """Whether the permission bits allow this user to open the file. Checks the open file, because its name may
         refer to another file by now."""
@@ -65,7 +71,7 @@ class Reader:
             found = os.fstat(descriptor)
             if not os.path.samestat(real.lstat(), found):
                 return False  # it was reached through /proc, and is in another container or in memory
-            return self._may(found, 4) and all(self._may(parent.stat(), 1) for parent in real.parents)
+            return self._may(found, 4) and all(self.may_search(parent.stat()) for parent in real.parents)
         except OSError:
             return False  # it was moved away meanwhile
 
@@ -99,8 +105,6 @@ class Sources(NamedTuple):
     """The key directory and the work directory."""
     private: bool = False
     """Whether `hidden` applies: see LaunchContainer."""
-    is_of_a_team: bool = False
-    """Whether every refusal of a file of the host has the text UNREADABLE."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
@@ -109,9 +113,9 @@ class Sources(NamedTuple):
         if self.private and (
             _is_in_memory(descriptor) or any(one.holds(_real_path(descriptor)) for one in self.hidden)
         ):
-            raise FetchError("the task's user may not read it")
+            raise FetchError(UNREADABLE)
         if reader is not None and not reader.may_read(descriptor):
-            raise FetchError("the task's user may not read it")
+            raise FetchError(UNREADABLE)
         if self.shared_roots is not None and _is_of_a_process(descriptor):
             raise FetchError("with --confine-all, nothing is fetched through /proc")
         if self.shared_roots is not None and not Reader(-1, ()).may_read(descriptor):
@@ -128,7 +132,19 @@ class PrivateReader(NamedTuple):
 
     user: Reader | None
     hidden: tuple[Hidden, ...]
-    is_of_a_team: bool = False
+
+    def find(self, path: str) -> int:
+        """Return an O_PATH descriptor of the host's `path`. Raises OSError: PermissionError if the way leads through a
+        directory that is closed to the launch, whatever that directory holds."""
+        closed = {one[1:] for one in self.hidden}
+        for directory in OF_OTHER_TASKS:
+            with contextlib.suppress(FileNotFoundError):
+                closed.add(Hidden.of(Path(directory))[1:])
+
+        def may_search(found: os.stat_result) -> bool:
+            return (found.st_dev, found.st_ino) not in closed and (self.user is None or self.user.may_search(found))
+
+        return open_through(path, may_search)
 
     def may_read(self, descriptor: int) -> bool:
         """Whether the launch may have this open file of the host."""
@@ -196,7 +212,7 @@ def fetch(
         if cancelled.is_set():
             raise FetchError("cancelled")
 
-    ids = None if owner is None else owner[:2]
+    ids, reader = (None, None) if owner is None else (owner[:2], owner[2])
     max_bytes = min(MAX_BYTES, disk_bytes or MAX_BYTES)
     with Target(sandbox, max_bytes, check, ids) as target:
         target.give_top()
@@ -207,8 +223,10 @@ def fetch(
                     name = Path(unquote(urlsplit(uri.path).path)).name
                     source = sources.downloads.open(uri, Path(sandbox).parent, target.left_bytes, cancelled, principal)
                 else:
-                    name, source = _open_local(uri, sources, owner[2] if owner else None)
+                    name, source = _open_local(uri, PrivateReader(reader, sources.hidden) if sources.private else None)
                 with source:
+                    if uri.data is None and not uri.is_download:
+                        sources.check_readable(source.fileno(), reader)
                     _store(uri, name, source, sandbox, target, owner, cancelled)
             except FetchError as error:
                 text = str(error)
@@ -220,9 +238,12 @@ def fetch(
                 raise FetchError(f"uri {public_name(uri)!r}: {error.strerror or error}{where}", full) from None
 
 
-def _opened(path: Path) -> Opened:
+def _opened(path: Path, reader: PrivateReader | None) -> Opened:
     """Open a file on this host."""
-    file = read_if_regular(os.open(path, os.O_PATH | os.O_CLOEXEC))
+    try:
+        file = read_if_regular(os.open(path, os.O_PATH | os.O_CLOEXEC) if reader is None else reader.find(str(path)))
+    except PermissionError:
+        raise FetchError(UNREADABLE) from None
     if file is None:
         raise FetchError("not a regular file")
     return file
@@ -247,20 +268,12 @@ def _carried(data: bytes) -> Opened:
     return file
 
 
-def _open_local(uri: Uri, sources: Sources, reader: Reader | None) -> tuple[str, Opened]:
+def _open_local(uri: Uri, reader: PrivateReader | None) -> tuple[str, Opened]:
     """The name and the content of a file that needs no download."""
     if uri.data is not None:
         return Path(uri.path).name, _carried(uri.data)
     path = source_of(uri)
-    try:
-        with contextlib.ExitStack() as undo:
-            sources.check_readable(undo.enter_context(file := _opened(path)).fileno(), reader)
-            undo.pop_all()
-    except (FetchError, OSError):
-        if sources.is_of_a_team:
-            raise FetchError(UNREADABLE) from None
-        raise
-    return path.name, file
+    return path.name, _opened(path, reader)
 
 
 def _store(

@@ -13,7 +13,7 @@ from pathlib import Path
 ISOLATION = Path(__file__).resolve().parents[2] / "isolation"
 MODULES = sorted(ISOLATION.rglob("*.py"))
 
-RESOLVERS = {"open_inside", "make_inside", "Tree", "open_at"}
+RESOLVERS = {"open_inside", "make_inside", "open_through", "Tree", "open_at"}
 CALLERS = {
     "confinement/entry.py": {"open_inside"},  # the working directory
     "privacy/hiding.py": {"make_inside", "open_inside"},  # the temporary directories in a sandbox
@@ -21,6 +21,7 @@ CALLERS = {
     "disk/projects.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
     "pipeline/fetch_target.py": {"Tree", "open_inside"},  # files and archives of URIs
+    "pipeline/fetch.py": {"open_through"},  # files of the host that a private launch names
     "images/copy.py": {"Tree"},  # copies of layers
     "images/rootfs.py": {"Tree"},  # files and directories of an image
     "images/directory.py": {"open_inside"},  # each step of a Tree

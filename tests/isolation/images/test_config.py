@@ -74,6 +74,10 @@ def test_user_of_the_image(user: str, found: ImageUser) -> None:
     assert resolve_user(user, PASSWD, GROUP) == found
 
 
+def test_a_number_is_never_looked_up_as_a_name() -> None:
+    assert resolve_user("7:8", "7:x:1:1::/:\n", "8:x:1:\n") == ImageUser(7, 8, (), "/")
+
+
 @pytest.mark.parametrize(
     ("user", "text"),
     [

@@ -16,7 +16,7 @@ import pytest
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
-from mesos_actor.isolation.pipeline.fetch import UNREADABLE, Hidden, Sources
+from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.privacy import cleanup, own_view
 from mesos_actor.isolation.privacy.cleanup import PrivacyCleanup
@@ -154,15 +154,30 @@ def test_a_working_directory_on_the_host_is_entered_only_if_the_user_could(bench
     bench.expect(ContainerExited, command("allowed"))
     inner.parent.chmod(0o700)
     assert "Permission denied" in bench.expect(ContainerFailed, command("refused")).text
-    inner.rmdir()  # only a lookup with the agent's rights would notice
+    inner.rmdir()  # root would notice this, so the same error shows that root never looks
     assert "Permission denied" in bench.expect(ContainerFailed, command("missing")).text
 
 
-def test_a_refused_file_does_not_tell_whether_it_exists(bench: Bench) -> None:
-    for path in (bench.keys, bench.keys / "key", bench.keys / "none"):
-        fetching = bench.launch("true", None, "", Uri(str(path)))
-        for name in (fetching, bench.launch("true", ContainerSpec(f"oci-archive:{path}"))):
-            assert bench.expect(ContainerFailed, name).text.endswith(UNREADABLE)
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_fetch_tells_nothing_about_the_content_of_a_directory_that_is_closed_to_the_task(bench: Bench) -> None:
+    top = bench.work_dir.parent
+    (closed := top / "closed").mkdir(0o700)
+    (top / "shown").write_text("for all")
+    (top / "link").symlink_to("shown")
+    for directory in (closed, bench.keys):
+        (directory / "file").touch()
+        (directory / "directory").mkdir()
+    (top / "detour").symlink_to(closed / "directory/../../shown")
+    names = ("file", "directory", "missing", "file/below")
+    directories = (closed, bench.keys, f"/proc/{os.getpid()}/root{top}", "/sys", "/dev/shm")
+
+    for path in (f"{top}/detour", *(f"{directory}/{name}" for directory in directories for name in names)):
+        fetched, loaded = bench.launch("true", None, "nobody", Uri(path)), ContainerSpec(f"oci-archive:{path}")
+        for name in (fetched, bench.launch("true", loaded, "nobody")):
+            assert bench.expect(ContainerFailed, name).text.endswith("the task's user may not read it"), path
+    missing = bench.launch("true", None, "nobody", Uri(f"{top}/missing"))
+    assert "No such file" in bench.expect(ContainerFailed, missing).text
+    assert bench.output(bench.launch("cat link", None, "nobody", Uri(f"{top}/link"))) == "for all"
 
 
 def test_a_key_directory_that_a_task_has_moved_is_not_shown_to_the_next(bench: Bench) -> None:

@@ -9,24 +9,31 @@ from pathlib import Path
 from mesos_actor.isolation.disk.quota import why_no_quotas
 from mesos_actor.isolation.privacy.plan import can_fix_projects
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.team_limits import MEM_PER_PID_BYTES
+from mesos_actor.protocol.validation.team_limits import MEM_PER_PID_BYTES, MEM_PER_TERMINAL_BYTES
 
-PID_MAX = Path("/proc/sys/kernel/pid_max")
+KERNEL = Path("/proc/sys/kernel")
 HIGHEST_PID_MAX = 1 << 22
 
 
 def unenforced(
-    work_dir: Path, resources: Resources, isolation: str, containerizers: Collection[str], pid_max: Path = PID_MAX
+    work_dir: Path, resources: Resources, isolation: str, containerizers: Collection[str], kernel: Path = KERNEL
 ) -> tuple[str, ...]:
     """Return the names of the unmet requirements of an agent that offers `resources`. Raises OSError."""
     disks = {work_dir, *(Path(one.details.root) for one in resources if one.details and one.details.root)}
     # Tasks may then take half of the process ids.
     needed_pids = min(HIGHEST_PID_MAX, 2 * resources.mem_bytes() // MEM_PER_PID_BYTES)
+    # A task's own terminal comes on top of those that it opens.
+    needed_terminals = 2 * resources.mem_bytes() // MEM_PER_TERMINAL_BYTES
     lacking = {
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",
         "project-quotas": not can_fix_projects() or any(map(why_no_quotas, disks)),
-        "pid-max": not pid_max.exists() or int(pid_max.read_text()) < needed_pids,
+        "pid-max": _setting(kernel / "pid_max") < needed_pids,
+        "pty-max": _setting(kernel / "pty/max") - _setting(kernel / "pty/reserve") < needed_terminals,
         "docker": "docker" in containerizers,
     }
     return tuple(name for name, is_lacking in lacking.items() if is_lacking)
+
+
+def _setting(path: Path) -> int:
+    return int(path.read_text()) if path.exists() else 0

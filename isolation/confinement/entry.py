@@ -18,6 +18,7 @@ Fields, all optional, built by plan.fields_of:
     proc, sys, dev   true: fresh /proc, /sys (read-only), minimal /dev
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
     shm_bytes        size of /dev/shm
+    max_terminals    limit on the pseudo-terminals in its own /dev/pts, which it then gets also without dev
     tmp_bytes        size of a private /tmp; 0: none
     volumes          [{source, within, target, read_only}...], mounted in this order
     masked           paths to hide; missing ones are skipped
@@ -58,7 +59,7 @@ KNOWN = frozenset(
         *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "shm_bytes", "tmp_bytes", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
         *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
-        *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
+        *("masked", "read_only_paths", "cwd", "directories", "stop_signal", "max_terminals"),
     )
 )
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY

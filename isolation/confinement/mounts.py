@@ -127,6 +127,9 @@ def furnish(fields: dict[str, Any], taken: Taken) -> None:
         _sys(inside, namespaces, fields.get("joined", {}))
     if fields.get("dev"):
         _dev(inside, fields, in_user_namespace="user" in namespaces)
+    elif "max_terminals" in fields:
+        with _step("mount a private /dev/pts"):
+            inside.attach(_terminals(fields), "/dev/pts")
     if fields.get("tmp_bytes"):
         with _step("mount a private /tmp"):
             options = {"size": str(fields["tmp_bytes"]), "mode": "1777"}
@@ -242,14 +245,21 @@ def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> 
         with _step(f"mount the device {path}"):
             dev.attach(mount, path.removeprefix("/dev/"), node)
     with _step("mount /dev/pts, /dev/shm and /dev/mqueue"):
-        options = {"newinstance": "", "ptmxmode": "0666", "mode": "0620"}
-        if not in_user_namespace:
-            options["gid"] = "5"  # the standard tty group, which may be unmapped in a user namespace
-        dev.attach(linux_calls.new_mount("devpts", options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC), "pts")
+        dev.attach(_terminals(fields), "pts")
         options = {"size": str(fields["shm_bytes"]), "mode": "1777"}
         dev.attach(linux_calls.new_mount("tmpfs", options, _DATA), "shm")
         if "ipc" in fields.get("namespaces", ()) or not in_user_namespace:
             dev.attach(linux_calls.new_mount("mqueue", {}, _DATA), "mqueue")
+
+
+def _terminals(fields: dict[str, Any]) -> int:
+    """A new mount for /dev/pts. The node /dev/ptmx uses the one beside it (Documentation/filesystems/devpts.rst)."""
+    options = {"newinstance": "", "ptmxmode": "0666", "mode": "0620"}
+    if "user" not in fields.get("namespaces", ()):
+        options["gid"] = "5"  # the standard tty group, which may be unmapped in a user namespace
+    if "max_terminals" in fields:
+        options["max"] = str(fields["max_terminals"])
+    return linux_calls.new_mount("devpts", options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC)
 
 
 def _host_nodes(nodes: Sequence[tuple[Any, ...]]) -> dict[str, tuple[int, int]]:

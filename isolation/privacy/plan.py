@@ -21,9 +21,12 @@ from mesos_actor.isolation.privacy.secret_files import SecretFiles
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.validation import capabilities
+from mesos_actor.protocol.validation.team_limits import MEM_PER_TERMINAL_BYTES
 
 SECRETS_INSIDE = "/run/secrets"
 """The directory of the secrets in a container with an image, as in Docker."""
+MAX_TERMINALS = 1_024
+"""Limit on the pseudo-terminals of a team's container, however much memory it has."""
 ROOT_CAPABILITIES = capabilities.mask_of("root", set(capabilities.DOCKER) - {"MKNOD"})
 """None of them can remove a mount, trace a process or read a disk."""
 
@@ -69,6 +72,8 @@ def with_privacy(
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
+    if launch.is_of_a_team and "mount" in confine.get("namespaces", ()):
+        confine["max_terminals"] = min(max(1, launch.resources.mem_bytes() // MEM_PER_TERMINAL_BYTES), MAX_TERMINALS)
     if launch.team_name and can_fix_projects():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
         confine["seccomp"] = seccomp.with_fixed_projects(confine.get("seccomp", b""), os.uname().machine)

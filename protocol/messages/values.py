@@ -433,7 +433,7 @@ class AgentInfo(Value, frozen=True):
     capabilities: Few[Id[str]] = ()
     """See capabilities.py."""
     unenforced: Few[Id[str]] = ()
-    """Why it cannot enforce all limits between teams: `root`, `cgroups`, `project-quotas`, `pid-max`, `docker`."""
+    """What keeps it from separating teams: `root`, `cgroups`, `project-quotas`, `pid-max`, `pty-max`, `docker`."""
 
 
 class TaskReport(Value, frozen=True):

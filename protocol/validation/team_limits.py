@@ -21,6 +21,8 @@ MAX_PIDS: Final = ContainerSettings().container_pids_limit
 MEM_PER_PID_BYTES: Final = 256 << 10
 """Process ids are tied to memory too. Linux allows one thread for each 128 KiB (kernel.threads-max), so all tasks
 together get at most half."""
+MEM_PER_TERMINAL_BYTES: Final = MIN_MEM_BYTES
+"""So are pseudo-terminals, of which a host has kernel.pty.max."""
 PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
 """About the processor time that the agent needs for one probe, outside the task's limits. A command's supervisor is a
 Python process."""

@@ -238,6 +238,14 @@ def test_shared_memory_is_the_tasks_own(bench: Bench, user: str, container: Cont
 
 @pytest.mark.parametrize("container", [None, ContainerSpec()])
 @pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
+def test_terminals_are_the_tasks_own_and_limited(bench: Bench, user: str, container: ContainerSpec | None) -> None:
+    script = "ls /dev/pts; exec 3</dev/ptmx; ls /dev/pts; (exec 4</dev/ptmx) || echo refused"
+    with Path("/dev/ptmx").open("rb"):
+        assert bench.output(bench.launch(script, container, user)).split() == ["ptmx", "0", "ptmx", "refused"]
+
+
+@pytest.mark.parametrize("container", [None, ContainerSpec()])
+@pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
 def test_temporary_files_and_processes_are_the_tasks_own(
     bench: Bench, user: str, container: ContainerSpec | None
 ) -> None:

@@ -73,6 +73,14 @@ class FilledHosts:
         for team in teams:
             self.of_team[team].add(pool)
 
+    def grant(self, pool: AgentPool, team: str, bundle: Bundle) -> None:
+        """Like `count`, if the only change is that the team got `bundle` on this active agent."""
+        if team:
+            self.teams.grant(pool, team, bundle)
+            if (teams := self.hosts.get(pool)) is not None and team not in teams and min(self._room(team, pool)) < 0:
+                teams.append(team)
+                self.of_team[team].add(pool)
+
     def forget(self, pool: AgentPool) -> None:
         self._unfill(pool)
         self.teams.forget(pool)
@@ -105,9 +113,14 @@ class FilledHosts:
     def cut(self, client: RoleMember, pool: AgentPool, bundle: Bundle) -> Bundle | None:
         """The part of `bundle` that is within both limits of the client's team, on amounts and on hosts: `bundle`
         itself if that is all, None if it is useless."""
+        if not (team := client.team):
+            return bundle
+        has_hosts = (len(self.of_team[team]) + self.planned + 1) * 1_000 <= len(self.hosts) * self._permille
+        if has_hosts and self.teams.is_far_from_limit(team, bundle[1]):
+            return bundle
         room, kept = self.teams.room(client), {}
         if self.is_barred(client, pool, bundle):
-            room[: len(COUNTED)] = map(min, room, self._room(client.team, pool))
+            room[: len(COUNTED)] = map(min, room, self._room(team, pool))
         if all(amount <= left for amount, left in zip(self.teams.unreserved(pool, bundle), room, strict=True)):
             return bundle
         for entry in bundle[0].entries:

@@ -343,7 +343,7 @@ class AllocatorState:
         book, account = self.book, client.account
         pool.take(client, resources, vector)
         if self.filled is not None:
-            self.filled.count(pool)
+            self.filled.grant(pool, client.team, bundle)
         if book is None or account is None or pool.is_plain or (roles := resources.roles()) == {"*"}:
             self.tree.charge(client, vector, 1)
         elif roles == {client.role} and book.hand_over(pool.agent_id, account, vector):

@@ -78,6 +78,20 @@ class TeamBook:
         if client.team:
             _add(self.held[client.team], vector, sign)
 
+    def grant(self, pool: AgentPool, team: str, bundle: Bundle) -> None:
+        """Like `count`, if the only change is that the team got `bundle` on this active agent."""
+        vector = self.unreserved(pool, bundle)
+        _include(self.hosts[pool].held, team, vector)
+        _add(self.held[team], vector, 1)
+
+    def is_far_from_limit(self, team: str, vector: Vector) -> bool:
+        """Whether `vector` is certainly within `room`. This is faster, and true for most offers."""
+        permille = self.default.permille
+        for usable, taken, amount in zip(self.usable, self._taken(team), vector, strict=True):
+            if (taken + amount) * 1_000 > usable * permille:
+                return False
+        return True
+
     def room(self, client: RoleMember) -> list[int]:
         """How much more of each unreserved kind the client's team may get through it."""
         room = [UNLIMITED] * len(self.usable)

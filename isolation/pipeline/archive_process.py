@@ -25,6 +25,7 @@ class ArchiveOrder(msgspec.Struct, frozen=True, kw_only=True):
     max_members: int
     user: tuple[int, int, list[int]] | None
     """The (uid, gid, groups) to run as; None: the agent's."""
+    entry_bytes: int = 0
 
 
 def unpack_apart(archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelled: threading.Event) -> int:
@@ -44,7 +45,7 @@ def main() -> None:
 
     def work(archive: IO[bytes]) -> int:
         try:
-            with Target(".", order.max_bytes, lambda: None) as target:
+            with Target(".", order.max_bytes, lambda: None, entry_bytes=order.entry_bytes) as target:
                 unpack(order.name, archive, target, order.below, order.max_members)
                 return order.max_bytes - target.left_bytes
         except FetchError as error:

@@ -43,6 +43,8 @@ UNREADABLE = "the task's user may not read it"
 
 MAX_MEMBERS = 200_000
 """Files, directories and links in one archive."""
+ENTRY_BYTES = 4_096
+"""The least that a team's fetched file or directory counts. Its project quota applies only after the fetch."""
 
 
 class Reader:
@@ -105,6 +107,8 @@ class Sources(NamedTuple):
     """The key directory and the work directory."""
     private: bool = False
     """Whether `hidden` applies: see LaunchContainer."""
+    is_of_a_team: bool = False
+    """Whether each fetched entry counts at least ENTRY_BYTES."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
@@ -214,7 +218,7 @@ def fetch(
 
     ids, reader = (None, None) if owner is None else (owner[:2], owner[2])
     max_bytes = min(MAX_BYTES, disk_bytes or MAX_BYTES)
-    with Target(sandbox, max_bytes, check, ids) as target:
+    with Target(sandbox, max_bytes, check, ids, ENTRY_BYTES if sources.is_of_a_team else 0) as target:
         target.give_top()
         for uri in uris:
             check()
@@ -303,6 +307,7 @@ def _store(
         below=below,
         max_bytes=target.left_bytes,
         max_members=MAX_MEMBERS,
+        entry_bytes=target.entry_bytes,
         user=None if owner is None else (*owner[:2], sorted(owner[2].groups)),
     )
     os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's

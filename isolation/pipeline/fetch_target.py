@@ -42,12 +42,18 @@ def _check_name(parts: Parts) -> None:
 
 class Target:
     """Writes into the directory `sandbox`. `left_bytes`: the remaining write budget. `check` raises if the fetch is
-    cancelled. `owner`: uid and gid of new files; None: our own. Use as a context manager. Methods raise FetchError, or
-    OSError for disk errors."""
+    cancelled. `owner`: uid and gid of new files; None: our own. `entry_bytes`: the least that a file, directory or link
+    takes of the budget. Use as a context manager. Methods raise FetchError, or OSError for disk errors."""
 
     def __init__(
-        self, sandbox: str, left_bytes: int, check: Callable[[], None], owner: tuple[int, int] | None = None
+        self,
+        sandbox: str,
+        left_bytes: int,
+        check: Callable[[], None],
+        owner: tuple[int, int] | None = None,
+        entry_bytes: int = 0,
     ) -> None:
+        self.entry_bytes = entry_bytes
         self._tree = Tree(sandbox)
         self._bound_bytes = self.left_bytes = left_bytes
         self._check = check
@@ -68,14 +74,24 @@ class Target:
     def directory(self, parts: Parts) -> int:
         """Open the directory, creating it if needed. The descriptor is valid until the next call."""
         made: list[Parts] = []
+
+        def count(at: Parts) -> None:
+            made.append(at)
+            self._spend(self.entry_bytes)
+
         try:
-            folder = self._tree.directory(parts, made.append)
+            folder = self._tree.directory(parts, count)
             for at in made:
                 self._give(self._tree.directory(at), 0o755)
             return self._tree.directory(parts) if made else folder
         except NotADirectory as error:
             kind = "a link" if error.is_link else "no directory"
             raise FetchError(f"{'/'.join(parts)!r}: {str(error)!r} on its way is {kind}") from None
+
+    def _spend(self, size_bytes: int) -> None:
+        self.left_bytes -= size_bytes
+        if self.left_bytes < 0:
+            raise FetchError(f"more than {self._bound_bytes} bytes, the bound for what is fetched here")
 
     def _give(self, descriptor: int, mode: int) -> None:
         if self._owner is not None:
@@ -84,14 +100,13 @@ class Target:
 
     def write(self, parts: Parts, source: Source, mode: int) -> None:
         """Put all of `source` in a new file, replacing what a former URI left there."""
-        folder = self._place(parts)
+        folder, paid_bytes = self._place(parts), self.entry_bytes
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         with os.fdopen(os.open(parts[-1], flags, 0o600, dir_fd=folder), "wb") as file:
             while chunk := source.read(_CHUNK_BYTES):
                 self._check()
-                self.left_bytes -= len(chunk)
-                if self.left_bytes < 0:
-                    raise FetchError(f"more than {self._bound_bytes} bytes, the bound for what is fetched here")
+                self._spend(max(0, len(chunk) - paid_bytes))
+                paid_bytes = max(0, paid_bytes - len(chunk))
                 file.write(chunk)
             file.flush()
             self._give(file.fileno(), mode & 0o755)
@@ -100,6 +115,7 @@ class Target:
         """Open the parent directory of a new entry, and ensure that the entry's name is free."""
         _check_name(parts)
         folder = self.directory(parts[:-1])
+        self._spend(self.entry_bytes)
         with contextlib.suppress(FileNotFoundError):
             try:
                 os.unlink(parts[-1], dir_fd=folder)

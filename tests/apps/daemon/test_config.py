@@ -110,6 +110,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "confine_all": "true",
         "trust_clients": "true",
         "container_subnet": "10.200.0.0/20",
+        "disk_image": "200GiB",
         "log_json": "on",
         "log_level": "error",
     }

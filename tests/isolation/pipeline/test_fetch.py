@@ -21,7 +21,7 @@ from mesos_actor.isolation.images.disk import open_regular
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.pipeline import archive_process
 from mesos_actor.isolation.pipeline import helper_process as apart
-from mesos_actor.isolation.pipeline.fetch import Reader, fetch
+from mesos_actor.isolation.pipeline.fetch import Reader, Sources, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.protocol.messages.values import Uri
 from tests.isolation.images.image_files import archive, link, member
@@ -145,6 +145,15 @@ def test_disk_that_was_asked_for_bounds_all_that_is_fetched(sandbox: Path, sourc
         with pytest.raises(FetchError, match=r"more than \d+ bytes, the bound") as caught:
             fetch(uris, str(sandbox), threading.Event(), disk_bytes=10)
         assert repr(uris[1].path) in str(caught.value)
+
+
+def test_a_teams_empty_files_and_directories_count_towards_its_disk(sandbox: Path) -> None:
+    uri = Uri("a.tar", data=archive(member("a/b/empty", b""), member("a/small", b"x")), extract=True)
+
+    with pytest.raises(FetchError, match=r"more than \d+ bytes, the bound"):
+        fetch([uri], str(sandbox), threading.Event(), disk_bytes=4 * 4_096 - 1, sources=Sources(is_of_a_team=True))
+    (other := sandbox / "other").mkdir()
+    fetch([uri], str(other), threading.Event(), disk_bytes=4 * 4_096, sources=Sources(is_of_a_team=True))
 
 
 def test_memory_time_and_the_end_of_the_process_are_told(

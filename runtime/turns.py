@@ -102,7 +102,7 @@ class MessageLoop(ActorSystem):
         #: the transport, if it supports backpressure
         self._regulated: Regulated | None = None
         self.meter: Meter | None = None
-        """Is told the CPU time of teams' messages. Unless it is set before the start, a Regulated transport is."""
+        """Is told the times of teams' messages. Unless it is set before the start, a Regulated transport is."""
         #: a handler that takes longer is logged
         self._long_ns = settings.slow_handler_ms * 1_000_000
         self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
@@ -247,9 +247,9 @@ class MessageLoop(ActorSystem):
                 self._crashed(target, error)
                 if not self._running:
                     break
-            if payer and meter is not None:
-                meter.charge(node_of(sender), payer, work_ns() - before_ns)
             ended_ns = monotonic_ns()
+            if payer and meter is not None:
+                meter.charge(node_of(sender), payer, work_ns() - before_ns, ended_ns - started_ns)
             if ended_ns - started_ns > slow_ns:
                 self._check_slow(target, type(message).__name__, ended_ns - started_ns)
             started_ns = ended_ns

@@ -1,11 +1,12 @@
 """Limits the share of a process's time that one team's messages may take. Pure.
 
-A **step** is reading a long frame, decoding messages, or handling one. It is measured in CPU time, so that a loaded
-host pauses nobody. Taking turns is fair only by the number of messages, so a team is also paused by two rules:
+A **step** is reading a long frame, decoding messages, or handling one. Taking turns is fair only by the number of
+messages, so a team is also paused by two rules:
 
-- A **stall** is the time beyond `LONG_STEP_NS` of one step. A command needs dozens of round trips, and each would wait
-  for one stall. So a team that causes them is paused, also while nobody else has a message waiting.
-- While another team is active, a team gets about half of the time. Turns give it no more against a busy team.
+- A **stall** is the CPU time beyond `LONG_STEP_NS` of one step, so a loaded host causes none. A command needs dozens of
+  round trips, and each would wait for one stall. So a team that causes them is paused, also while nobody else waits.
+- While another team is active, a team gets about half of the time. Turns give it no more against a busy team. This is
+  elapsed time: on a loaded host, a team could otherwise take all the CPU time that the process gets.
 """
 
 from __future__ import annotations
@@ -16,7 +17,9 @@ PAUSE_FACTOR = 20
 SHARE_FACTOR = 4
 """While another team is active, a team's steps get one part in this many of the time. Receiving and sending short
 messages, which is not measured, takes about as long as their steps."""
-ACTIVE_US = 100_000
+MAX_WAIT_NS = 50_000_000
+"""The most that a step counts beyond its CPU time, so that a suspended process pauses nobody."""
+ACTIVE_US = 500_000
 """How long a team counts as active after a step: longer than the gaps between the round trips of a command."""
 FREE_US = 2_000_000
 """A team that has caused no pauses for this long is spared pauses of this length: one large request is not delayed."""
@@ -36,15 +39,15 @@ class Stalls:
         #: The time of the latest step, and of the latest step of another team than `_latest_team`.
         self._latest_us = self._other_us = -ACTIVE_US
 
-    def charge(self, team: str, took_ns: int, now_us: int) -> None:
-        """Count a step of `took_ns` that has just ended."""
+    def charge(self, team: str, cpu_ns: int, elapsed_ns: int, now_us: int) -> None:
+        """Count a step that has just ended."""
         if team != self._latest_team:
             self._latest_team, self._other_us = team, self._latest_us
         self._latest_us = now_us
-        if took_ns > self._long_step_ns:
-            _extend(self._stall_until_us, team, PAUSE_FACTOR * (took_ns - self._long_step_ns), now_us)
+        if cpu_ns > self._long_step_ns:
+            _extend(self._stall_until_us, team, PAUSE_FACTOR * (cpu_ns - self._long_step_ns), now_us)
         if now_us - self._other_us < ACTIVE_US:
-            _extend(self._share_until_us, team, SHARE_FACTOR * took_ns, now_us)
+            _extend(self._share_until_us, team, SHARE_FACTOR * min(elapsed_ns, cpu_ns + MAX_WAIT_NS), now_us)
 
     def pause_us(self, team: str, now_us: int) -> int:
         """How much longer the team's messages must wait."""

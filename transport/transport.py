@@ -65,8 +65,8 @@ class Meter(Protocol):
         """The team that is to be charged for a message that has not been handled yet; empty if none is."""
         ...
 
-    def charge(self, node: Node, team: str, took_ns: int) -> None:
-        """Report the CPU time of a step for a message from `node`. The team may be paused for it: see stalls.py."""
+    def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
+        """Report the times of a step for a message from `node`. The team may be paused for it: see stalls.py."""
 
 
 @runtime_checkable

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 import msgspec
 
@@ -95,12 +96,11 @@ class IntakePart(SendingHalf):
             if parcel.news:
                 self._untold.pop(parcel.node, None)
                 self._tell_lost(parcel.node)
+            elif team := self._team_of(parcel.principal):
+                with self._charged(parcel.node, team):
+                    self._hand_over(parcel.node, parcel.principal, envelopes)
             else:
-                team = self._team_of(parcel.principal)
-                started_ns = work_ns() if team else 0
                 self._hand_over(parcel.node, parcel.principal, envelopes)
-                if team:
-                    self.charge(parcel.node, team, work_ns() - started_ns)
 
     # -- teams ---------------------------------------------------------------------------------------------------------
 
@@ -117,10 +117,10 @@ class IntakePart(SendingHalf):
             principal = self.teams.client_of(sender, message)
         return principal and self._team_of(principal)
 
-    def charge(self, node: Node, team: str, took_ns: int) -> None:
+    def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
         """See transport.Meter."""
         now_us = self._clock.monotonic_us()
-        self._stalls.charge(team, took_ns, now_us)
+        self._stalls.charge(team, cpu_ns, elapsed_ns, now_us)
         if not (pause_us := self._stalls.pause_us(team, now_us)):
             return
         accounts, link = {team}, self._links.get(node)
@@ -132,6 +132,12 @@ class IntakePart(SendingHalf):
             self._count("team_paused", team=team, pause_ms=pause_us // 1_000)
             self._intake.pause(account)
             self._loop.call_later(pause_us / 1e6, self._resume, account)
+
+    @contextmanager
+    def _charged(self, node: Node, team: str) -> Iterator[None]:
+        started_us, before_ns = self._clock.monotonic_us(), work_ns()
+        yield
+        self.charge(node, team, work_ns() - before_ns, 1_000 * (self._clock.monotonic_us() - started_us))
 
     def _tell_gateway(self, node: Node, team: str, pause_us: int, now_us: int) -> None:
         """A gateway's link serves all teams, so the gateway must hold back the team's calls. It is told again when the

@@ -9,7 +9,6 @@ import zmq
 
 from mesos_actor.protocol.errors import PeerError
 from mesos_actor.protocol.ids import Address, Node, Principal
-from mesos_actor.transport.clock import work_ns
 from mesos_actor.transport.codec import (
     SHORT_FRAME_BYTES,
     Batch,
@@ -369,10 +368,8 @@ class ReceivingHalf(IntakePart):
         """Like `_read`. A team's messages stay undecoded until its turn, and it is charged for the time."""
         if not (team := self._team_of(principal)):
             return self._read(data, node, late)
-        started_ns = work_ns()
-        found = self._read(data, node, late=True)
-        self.charge(node, team, work_ns() - started_ns)
-        return found
+        with self._charged(node, team):
+            return self._read(data, node, late=True)
 
     def _take(
         self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, bad: list[Unreadable], size_bytes: int

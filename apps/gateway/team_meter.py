@@ -32,8 +32,8 @@ class TeamMeter:
         client = message.principal if isinstance(message, HttpRequest) else self._subscribers.get(to, "")
         return self._mirror.access.timed_team(client)
 
-    def charge(self, node: Node, team: str, took_ns: int) -> None:
+    def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
         now_us = time.monotonic_ns() // 1_000
-        self._stalls.charge(team, took_ns, now_us)
+        self._stalls.charge(team, cpu_ns, elapsed_ns, now_us)
         if pause_us := self._stalls.pause_us(team, now_us):
             self.queue.pause(team, pause_us / 1e6)

@@ -553,7 +553,7 @@ def test_a_slow_handler_is_named() -> None:
     run(scenario())
 
 
-def test_a_team_is_charged_for_processor_time_and_not_for_waiting() -> None:
+def test_a_teams_cpu_time_does_not_include_waiting() -> None:
     class Descheduled(Actor):
         def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
             time.sleep(0.05)
@@ -565,8 +565,8 @@ def test_a_team_is_charged_for_processor_time_and_not_for_waiting() -> None:
         async with runtime:
             runtime.post("a", ping(1))
             await until(lambda: meter.charge.called)
-        _, team, took_ns = meter.charge.call_args.args
-        assert (team, 0 < took_ns < 25_000_000) == ("@lab", True)
+        _, team, cpu_ns, elapsed_ns = meter.charge.call_args.args
+        assert (team, 0 < cpu_ns < 25_000_000 < elapsed_ns) == ("@lab", True)
 
     run(scenario())
 

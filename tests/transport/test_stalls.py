@@ -15,7 +15,7 @@ def test_one_large_request_is_free_and_a_stream_gets_a_small_share() -> None:
     stalls, now_us, pauses = Stalls(), 0, []
     for _ in range(100):
         now_us += 50_000
-        stalls.charge("@lab", 50_000_000, now_us)
+        stalls.charge("@lab", 50_000_000, 50_000_000, now_us)
         pauses.append(stalls.pause_us("@lab", now_us))
         now_us += pauses[-1]
 
@@ -25,7 +25,7 @@ def test_one_large_request_is_free_and_a_stream_gets_a_small_share() -> None:
 
 def test_a_very_long_step_causes_only_a_bounded_pause() -> None:
     stalls = Stalls()
-    stalls.charge("@lab", 10**12, 0)
+    stalls.charge("@lab", 10**12, 10**12, 0)
 
     assert stalls.pause_us("@lab", 0) == MAX_PAUSE_US
 
@@ -35,13 +35,21 @@ def test_short_steps_are_paused_only_while_another_team_is_active(others_every: 
     stalls, now_us = Stalls(), 0
     for step in range(10_000):
         if step % others_every == 0:
-            stalls.charge("@ads", 100_000, now_us)
+            stalls.charge("@ads", 100_000, 100_000, now_us)
         now_us += 1_000
-        stalls.charge("@lab", 1_000_000, now_us)
+        stalls.charge("@lab", 200_000, 1_000_000, now_us)
         now_us += stalls.pause_us("@lab", now_us)
 
     assert 10_000 * 1_000 / now_us == pytest.approx(share, abs=0.01)
     assert stalls.pause_us("@ads", now_us) == 0
+
+
+def test_a_step_that_has_waited_for_the_host_pauses_nobody() -> None:
+    stalls = Stalls()
+    stalls.charge("@ads", 1_000, 1_000, 0)
+    stalls.charge("@lab", 1_000, 10**12, 0)
+
+    assert stalls.pause_us("@lab", 0) == 0
 
 
 def test_a_full_collection_is_no_teams_work() -> None:

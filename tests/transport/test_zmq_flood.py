@@ -84,7 +84,7 @@ def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
     master, flooder, other = world.listening(keys), world.end(bob), world.end(keys)
     master.transport.teams = LAB
     connected(world, flooder, master)
-    master.transport.charge(flooder.node, "@lab", 10**12)
+    master.transport.charge(flooder.node, "@lab", 10**12, 10**12)
     monkeypatch.setattr(master.transport, "charge", Mock())
     flooder.send(address(master.node, "master"), Ping(Term(0)))
     world.run_until(lambda: master.transport.waiting_messages == 1)
@@ -101,7 +101,7 @@ def test_a_gateway_is_told_of_its_clients_pause_and_is_not_paused(world: ZmqWorl
     connected(world, gateway, master)
     team = master.transport.payer_of(to, address(gateway.node, "f"), CLUSTER, Ping(Term(0)))
     for _ in range(3):
-        master.transport.charge(gateway.node, team, 10**12)
+        master.transport.charge(gateway.node, team, 10**12, 10**12)
     master.send(address(gateway.node, "gateway"), Ping(Term(0)))
     gateway.send(to, Ping(Term(0)))
     world.run_until(lambda: len(master.delivered) == 2 and len(gateway.delivered) >= 2)
@@ -123,7 +123,7 @@ def test_a_paused_teams_long_frames_are_not_decoded_even_on_a_new_connection(
 ) -> None:
     master, flooder = world.listening(keys), world.end(bob)
     master.transport.teams = LAB
-    master.transport.charge(flooder.node, "@lab", 10**12)
+    master.transport.charge(flooder.node, "@lab", 10**12, 10**12)
     flooder.send(
         address(master.node, "master"), FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), bytes(99_999))
     )

@@ -34,6 +34,10 @@ class Handshakes:
         """Stop tracking a connection that has sent a frame or has closed."""
         self._silent.pop(descriptor, None)
 
+    def numbers(self) -> dict[int, int]:
+        """Descriptor -> the number of its connection, oldest first."""
+        return dict(self._silent)
+
     def is_still(self, descriptor: int, number: int) -> bool:
         """Whether the descriptor is still that silent connection's."""
         return self._silent.get(descriptor) == number

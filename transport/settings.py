@@ -52,6 +52,9 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_waiting_clients_bytes: int = 160 << 20
     """Incoming bytes queued for all clients and executors. Above it, the heaviest of them is disconnected, even if it
     is within `max_waiting_bytes`."""
+    max_buffered_bytes: int = 256 << 20
+    """Incoming bytes that ZeroMQ buffers for all clients, executors and unknown peers, such as unfinished frames. Above
+    it, the account that buffers most loses connections (see buffer_guard.py)."""
     max_unread_bytes: int = 32 << 20
     """Outgoing bytes queued for all blocked connections of one client key. Above it, the connections with the most
     unread data are closed."""

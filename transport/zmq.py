@@ -22,6 +22,7 @@ import zmq
 from mesos_actor.protocol.errors import ConfigError, SecurityError
 from mesos_actor.protocol.ids import ContainerId, Node, Principal
 from mesos_actor.transport import descriptors
+from mesos_actor.transport.buffer_guard import Growth
 from mesos_actor.transport.clock import Clock, SystemClock
 from mesos_actor.transport.codec import Batch
 from mesos_actor.transport.handshakes import Handshakes
@@ -78,7 +79,7 @@ class ZmqTransport(ReceivingHalf):
         self._unproven = []
         limit = descriptors.limit() // (2 if behind else 1)  # the relay has our limit but needs two per connection
         self._descriptor_limit = limit
-        self._handshakes = Handshakes(limit)
+        self._handshakes, self._growth = Handshakes(limit), Growth()
         self._max_connections = min(self._settings.max_connections, limit * 3 // 4)
         self._max_client_connections = min(self._settings.max_client_connections, max(1, self._max_connections // 2))
         self._intake = Intake()
@@ -170,7 +171,7 @@ class ZmqTransport(ReceivingHalf):
         self._send_the_rest(time.monotonic() + self._settings.linger_ms / 1_000)
         self._closed = True
         self._blocked.clear()
-        for handle in (self._retry, self._sweep_timer, self._flush_handle, self._intake_handle):
+        for handle in (self._retry, self._sweep_timer, self._flush_handle, self._intake_handle, self._buffer_timer):
             if handle is not None:
                 handle.cancel()
         if self._authenticator is not None:

@@ -46,6 +46,7 @@ class Connection:
         "node",
         "outgoing",
         "principal",
+        "read_bytes",
         "room",
         "routing_id",
     )
@@ -63,6 +64,8 @@ class Connection:
         self.is_client = not is_trusted(principal)
         self.node = node
         self.born_us = now_us
+        #: The frames that were read from ZeroMQ, with their framing.
+        self.read_bytes = 0
         self.incoming = Incoming()
         self.outgoing = Outgoing(epoch)
         #: None if the connection was refused, replaced or lost; further frames are dropped.
@@ -86,6 +89,7 @@ class Connections:
         self._by_descriptor: dict[int, Connection] = {}
         self._closing: list[Connection] = []
         self._of_principal: Counter[Principal] = Counter()
+        self.client_count = 0
         #: When the oldest connection in `_closing` was added.
         self.closing_since_us = 0
 
@@ -105,6 +109,11 @@ class Connections:
         self._by_routing_id[connection.routing_id] = connection
         self._by_descriptor[connection.descriptor] = connection
         self._of_principal[connection.principal] += 1
+        self.client_count += connection.is_client
+
+    def by_descriptor(self) -> dict[int, Connection]:
+        """The connections that are open, oldest first."""
+        return dict(self._by_descriptor)
 
     def count(self, principal: Principal) -> int:
         """The number of connections of `principal`."""
@@ -130,6 +139,7 @@ class Connections:
         for connection in closed:
             if self._by_routing_id.pop(connection.routing_id, None) is not None:
                 self._of_principal[connection.principal] -= 1
+                self.client_count -= connection.is_client
                 if not self._of_principal[connection.principal]:
                     del self._of_principal[connection.principal]
             if self._by_descriptor.get(connection.descriptor) is connection:

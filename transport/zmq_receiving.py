@@ -9,6 +9,7 @@ import zmq
 
 from mesos_actor.protocol.errors import PeerError
 from mesos_actor.protocol.ids import Address, Node, Principal
+from mesos_actor.transport.buffer_guard import FRAMING_BYTES
 from mesos_actor.transport.codec import (
     SHORT_FRAME_BYTES,
     Batch,
@@ -20,13 +21,12 @@ from mesos_actor.transport.codec import (
     open_frame,
     read_frame,
 )
-from mesos_actor.transport.handshakes import Handshakes
 from mesos_actor.transport.intake import is_trusted
 from mesos_actor.transport.key_ring import agent_at
 from mesos_actor.transport.link import FrameVerdict
 from mesos_actor.transport.security import ANONYMOUS, CLUSTER
 from mesos_actor.transport.zap import read_user_id
-from mesos_actor.transport.zmq_intake import IntakePart
+from mesos_actor.transport.zmq_buffers import BufferPart
 from mesos_actor.transport.zmq_links import Connection, Link, is_dialable, is_node
 from mesos_actor.transport.zmq_sending import FRAME_TOO_FULL, FULL, REVOKED, TOO_MANY
 from mesos_actor.transport.zmq_sockets import NO_WAIT, Dialled, is_readable
@@ -49,16 +49,15 @@ _ALL = 1 << 40
 
 
 def _contents(part: zmq.Frame) -> bytes | memoryview:
-    """A frame's data. A long frame is not copied; a short one is, because it shares ZeroMQ's receive buffer."""
+    """A frame's data. A long frame is not copied; a short one is, which takes less memory while it waits."""
     return part.buffer if len(part) > SHORT_FRAME_BYTES else part.bytes
 
 
-class ReceivingHalf(IntakePart):
+class ReceivingHalf(BufferPart):
     """Accepts connections, and reads and checks their frames."""
 
     #: Connections on which no frame was sent yet; see `_sweep`.
     _unproven: list[Connection]
-    _handshakes: Handshakes
     _max_connections: int
     _max_client_connections: int
     teammates: Callable[[Principal], Sequence[Principal]] | None = None
@@ -139,6 +138,7 @@ class ReceivingHalf(IntakePart):
 
     def _on_listener_event(self, event: int, descriptor: int) -> None:
         if event == zmq.EVENT_ACCEPTED:
+            self._watch_buffers()
             if self._handshakes.accepted(descriptor) and not self._making_room:
                 self._making_room = True
                 self._loop.call_soon(self._make_room)
@@ -237,6 +237,7 @@ class ReceivingHalf(IntakePart):
     def _on_routed_frame(self, routing_id: bytes, connection: Connection | None, part: zmq.Frame) -> int:
         if connection is None:
             return self._on_first_frame(routing_id, part)
+        connection.read_bytes += len(part) + FRAMING_BYTES
         link = connection.link
         if link is None:
             self._count("dropped.late", node=connection.node)
@@ -289,10 +290,9 @@ class ReceivingHalf(IntakePart):
         principal, key = (ANONYMOUS, b"") if self._keys is None else read_user_id(str(part.get("User-Id")))
         descriptor = part.get(zmq.SRCFD)
         assert isinstance(descriptor, int)
-        self._handshakes.over(descriptor)
         epoch = self._mint.next(self._clock.now_us())
         connection = Connection(routing_id, descriptor, principal, frame.node, epoch, self._clock.monotonic_us())
-        connection.key = key
+        connection.key, connection.read_bytes = key, len(part) + FRAMING_BYTES
         if not self._is_valid(connection):
             objection = REVOKED  # between its handshake and its first frame
         elif len(self._connections) >= self._max_connections:
@@ -300,6 +300,7 @@ class ReceivingHalf(IntakePart):
         elif not is_trusted(principal) and self._team_connections(principal) >= self._max_client_connections:
             objection = TOO_MANY
         else:
+            self._handshakes.over(descriptor)
             self._connections.add(connection)
             objection = self._claim(connection) if frame.sequence == 1 else "not-first"
         if objection:

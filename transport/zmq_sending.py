@@ -37,6 +37,8 @@ CLOSING_REASONS = (SENDS_TOO_MUCH, FRAME_TOO_FULL, FULL, TOO_MANY, DOES_NOT_READ
 """Reasons that also close the TCP connection, because a peer that ignores the notice would keep sending."""
 UNREAD_EVERY_US = 100_000
 """How often the data that clients have not read is summed."""
+_ZERO_COPY_RECV = 10
+"""An option of zmq_ctx_set(3), for which pyzmq has no name."""
 GOODBYE_S = 0.2
 """The time allowed for sending the notice before the connection is closed."""
 _ORDINARY_ENDS = ("disconnected", "idle", "peer:idle")
@@ -82,6 +84,7 @@ class SendingHalf(ABC):
         self._closed = False
         self._listener: Listener | None = None
         self._context: Context = zmq.Context()
+        self._context.set(_ZERO_COPY_RECV, 0)  # else a frame of a few bytes can keep a whole receive buffer
         # A DEALER, its monitor, and the monitor's other end.
         self._context.set(zmq.MAX_SOCKETS, 3 * settings.max_dialled + 64)
 

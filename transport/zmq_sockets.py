@@ -17,7 +17,7 @@ import errno
 import os
 import socket as standard_socket
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import zmq
 
@@ -42,6 +42,8 @@ _EVENTS = (
     | zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
 )
 _EVENT = struct.Struct("=HI")
+_BYTES_RECEIVED = struct.Struct("=128xQ")
+"""struct tcp_info of linux/tcp.h, up to tcpi_bytes_received."""
 _READINESS, _READABLE = int(zmq.EVENTS), int(zmq.POLLIN)  # plain integers, because every send uses them
 NO_WAIT, MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
 
@@ -213,6 +215,8 @@ class Listener:
         self.socket.rcvhwm = min(settings.high_water_frames, settings.high_water_unread)
         self.socket.router_mandatory = True  # distinguishes a full peer from a disconnected one
         self.socket.ipv6 = listen.startswith("tcp://[")
+        if listen.startswith("ipc://"):  # every user can reach an abstract socket, and only the relay may
+            self.socket.setsockopt(zmq.IPC_FILTER_UID, os.geteuid())
         if keys is not None:
             assert keys.listener_secret is not None
             self.socket.curve_server = True
@@ -289,6 +293,19 @@ def peer_address(descriptor: int) -> str:
     except OSError:
         return ""
     return str(peer[0]) if isinstance(peer, tuple) else os.fsdecode(peer).partition(" ")[2]
+
+
+def received_bytes(descriptor: int, relayed_bytes: Sequence[int]) -> int:
+    """The bytes that a connection has received so far; 0 if it has ended. The kernel counts none for a Unix socket. So
+    a relay counts them in `relayed_bytes`, and begins its socket's name with the index and a colon."""
+    try:
+        with standard_socket.socket(fileno=reserved(lambda: os.dup(descriptor))) as connection:
+            if connection.family == standard_socket.AF_UNIX:
+                return relayed_bytes[int(os.fsdecode(connection.getpeername())[1:].partition(":")[0])]
+            info = connection.getsockopt(standard_socket.IPPROTO_TCP, standard_socket.TCP_INFO, _BYTES_RECEIVED.size)
+    except (OSError, ValueError, IndexError):  # the last two: the descriptor has been reused
+        return 0
+    return int(_BYTES_RECEIVED.unpack(info)[0])
 
 
 def is_readable(socket: Socket) -> bool:

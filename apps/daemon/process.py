@@ -191,6 +191,8 @@ class Daemon:
             report=self._on_report,
             settings=MASTER_TRANSPORT if self.part.role == "master" else None,
         )
+        if self.shared_port is not None:
+            self.transport.relayed_bytes = self.shared_port.received_bytes
         if self.keys is not None and self.part.role != "agent":
             self._sealing_keys = self.keys.sealing_keys
             self.transport.key_watchers.append(self._on_new_keys)

@@ -15,7 +15,7 @@ import socket
 import sys
 import time
 
-from mesos_actor.apps.port_sharing.relay import Relay
+from mesos_actor.apps.port_sharing.relay import Relay, shared_counters
 from mesos_actor.transport.handshakes import Handshakes
 
 ZMTP = b"\xff"
@@ -54,17 +54,24 @@ class SharingProcess:
 
     `public` is the listening TCP socket, `gateways` the listening unix socket for gateways, and `control` a socket to
     the master. `master` names the unix socket of the master's ZeroMQ. `limit` is the limit on file descriptors.
+    `received_bytes` are the relay's counters, which the master reads.
     """
 
     def __init__(
-        self, public: socket.socket, gateways: socket.socket, control: socket.socket, master: str, limit: int
+        self,
+        public: socket.socket,
+        gateways: socket.socket,
+        control: socket.socket,
+        master: str,
+        limit: int,
+        received_bytes: memoryview,
     ) -> None:
         self._public = public
         self._gateways_in = gateways
         self._control = control
         self._master = master
         self._epoll = select.epoll()
-        self._relay = Relay(self._epoll)
+        self._relay = Relay(self._epoll, received_bytes)
         #: By descriptor, oldest first.
         self._newcomers: dict[int, Newcomer] = {}
         self._silent = Handshakes(limit)
@@ -162,8 +169,8 @@ class SharingProcess:
         inner = None
         try:
             inner = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-            # The name tells the master where the connection comes from (`peer_address` in transport/zmq_sockets.py).
-            inner.bind(f"\0{os.urandom(8).hex()} {newcomer.socket.getpeername()[0]}")
+            # The name is for `received_bytes` and `peer_address` in transport/zmq_sockets.py.
+            inner.bind(f"\0{newcomer.socket.fileno()}:{os.urandom(8).hex()} {newcomer.socket.getpeername()[0]}")
             inner.connect(self._master)
         except OSError as error:
             if inner is not None:
@@ -276,7 +283,7 @@ class SharingProcess:
 
 
 def main() -> None:
-    """Run as `PUBLIC GATEWAYS CONTROL MASTER`: three descriptors and the name of a unix socket."""
+    """Run as `PUBLIC GATEWAYS CONTROL COUNTERS MASTER`: four descriptors and the name of a unix socket."""
     import gc
     import resource
 
@@ -287,4 +294,4 @@ def main() -> None:
         os.set_inheritable(one.fileno(), False)
     gc.freeze()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    SharingProcess(public, gateways, control, "\0" + sys.argv[4], limit).run()
+    SharingProcess(public, gateways, control, "\0" + sys.argv[5], limit, shared_counters(int(sys.argv[4]))).run()

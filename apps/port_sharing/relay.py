@@ -7,14 +7,25 @@ would cost four more descriptors for each pair.
 from __future__ import annotations
 
 import contextlib
+import mmap
+import os
 import select
 import socket
+
+from mesos_actor.transport.descriptors import MOST
 
 CHUNK_BYTES = 1 << 16
 """Size of one read, and therefore the limit on bytes buffered for one connection."""
 LINGER_MS = 10_000
 """Timeout for delivering the remaining bytes after the other connection of a pair has closed."""
 _HANG_UP = select.EPOLLHUP | select.EPOLLERR
+
+
+def shared_counters(file: int = -1) -> memoryview:
+    """A counter for each possible descriptor, in `file` or else in private memory. Only used pages take memory."""
+    if file >= 0:
+        os.ftruncate(file, 8 * MOST)
+    return memoryview(mmap.mmap(file, 8 * MOST)).cast("Q")
 
 
 class End:
@@ -39,10 +50,12 @@ class End:
 class Relay:
     """Relays all pairs. The owner of `epoll` calls `on_event` for the descriptors in `ends`.
 
-    A stale event for a reused descriptor is harmless.
+    A stale event for a reused descriptor is harmless. The bytes that a connection has received are counted in
+    `received_bytes`, at its descriptor.
     """
 
-    def __init__(self, epoll: select.epoll) -> None:
+    def __init__(self, epoll: select.epoll, received_bytes: memoryview) -> None:
+        self._received_bytes = received_bytes
         self.ends: dict[int, End] = {}
         self._epoll = epoll
         self._buffer = memoryview(bytearray(CHUNK_BYTES))
@@ -53,6 +66,7 @@ class Relay:
         first.peer, second.peer = second, first
         for end in (first, second):
             self.ends[end.socket.fileno()] = end
+            self._received_bytes[end.socket.fileno()] = 0
         try:
             for end in (first, second):
                 self._watch(end)
@@ -91,6 +105,7 @@ class Relay:
         if not count:
             self._end(end, gone=bool(events & _HANG_UP))
             return
+        self._received_bytes[end.socket.fileno()] += count
         try:
             sent = peer.socket.send(self._buffer[:count])
         except BlockingIOError:

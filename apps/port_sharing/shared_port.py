@@ -18,6 +18,7 @@ from pathlib import Path
 
 import mesos_actor
 from mesos_actor.apps.port_sharing.accepted import GATEWAY_SOCKET, opened_directory
+from mesos_actor.apps.port_sharing.relay import shared_counters
 from mesos_actor.runtime.logs import Log
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq_sockets import cannot_listen
@@ -49,9 +50,12 @@ class SharedPort:
         self._log = log
         self._public = _listening(listen, settings)
         self.port: int = self._public.getsockname()[1]
-        # An abstract socket needs no path or cleanup. It grants no more access than the public port.
+        # An abstract socket needs no path or cleanup. ZeroMQ admits only this user to it.
         self._name = f"mesos-actor-{self.port}-{secrets.token_hex(8)}"
         self.inner = f"ipc://@{self._name}"
+        self._counters = os.fdopen(os.memfd_create("received-bytes"), "rb")
+        self.received_bytes = shared_counters(self._counters.fileno())
+        """What each of the process's descriptors has received, for `ZmqTransport.relayed_bytes`."""
         self._gateways: socket.socket | None = None
         self._socket_file: Path | None = None
         self._control: socket.socket | None = None
@@ -80,6 +84,7 @@ class SharedPort:
         if self._again is not None:
             self._again.cancel()
         self._public.close()
+        self._counters.close()
         if self._gateways is not None:
             self._gateways.close()
         if self._socket_file is not None:
@@ -102,7 +107,7 @@ class SharedPort:
         self._started_s = time.monotonic()
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._control.setblocking(False)
-        descriptors = [one.fileno() for one in (self._public, self._gateways, theirs)]
+        descriptors = [one.fileno() for one in (self._public, self._gateways, theirs, self._counters)]
         packages = str(Path(mesos_actor.__file__).parents[1])
         program = (
             f"import sys; sys.path.append({packages!r}); from mesos_actor.apps.port_sharing.process import main; main()"

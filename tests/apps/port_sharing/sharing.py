@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesos_actor.apps.port_sharing.process import SharingProcess
+from mesos_actor.apps.port_sharing.relay import shared_counters
 
 PATIENCE_S = 10.0
 MANY = 1 << 20
@@ -27,6 +28,7 @@ class Sharing(NamedTuple):
     gateways: str
     control: socket.socket
     thread: threading.Thread
+    received_bytes: memoryview
 
     def connect(self, first: bytes = b"") -> socket.socket:
         """A client that has sent `first`."""
@@ -67,11 +69,11 @@ def sharing(limit: int = MANY) -> Iterator[Sharing]:
         one.listen(64)
     master.settimeout(PATIENCE_S)
     control.settimeout(PATIENCE_S)
-    process = SharingProcess(public, gateways, theirs, f"\0{name}", limit)
+    process = SharingProcess(public, gateways, theirs, f"\0{name}", limit, received_bytes := shared_counters())
     thread = threading.Thread(target=process.run)
     thread.start()
     with master, theirs:
         with control:
-            yield Sharing(port, name, master, f"\0{name}-gateways", control, thread)
+            yield Sharing(port, name, master, f"\0{name}-gateways", control, thread, received_bytes)
         thread.join(PATIENCE_S)
         assert not thread.is_alive()

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from mesos_actor.apps.port_sharing.relay import CHUNK_BYTES, Relay
+from mesos_actor.apps.port_sharing.relay import CHUNK_BYTES, Relay, shared_counters
 
 pytestmark = pytest.mark.zmq
 
@@ -24,7 +24,7 @@ class Bench:
 
     def __init__(self) -> None:
         self.epoll = select.epoll()
-        self.relay = Relay(self.epoll)
+        self.relay = Relay(self.epoll, shared_counters())
         with socket.create_server(("127.0.0.1", 0)) as server:
             self.client = socket.create_connection(server.getsockname())
             outer, _ = server.accept()

@@ -1,0 +1,62 @@
+"""The part of the ZeroMQ transport that closes untrusted connections which buffer too much: see buffer_guard.py."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from mesos_actor.transport import buffer_guard
+from mesos_actor.transport.buffer_guard import Buffered, Growth, to_close
+from mesos_actor.transport.handshakes import Handshakes
+from mesos_actor.transport.zmq_intake import IntakePart
+from mesos_actor.transport.zmq_sending import SENDS_TOO_MUCH
+from mesos_actor.transport.zmq_sockets import received_bytes
+
+
+class BufferPart(IntakePart):
+    """Watches the process's size while it has connections of clients, or connections that have sent no frame."""
+
+    _handshakes: Handshakes
+    _growth: Growth
+    _buffer_timer: asyncio.TimerHandle | None = None
+    relayed_bytes: Sequence[int] = ()
+    """For a listener behind a relay: the relay's count of the bytes that each of its descriptors has received."""
+
+    def _watch_buffers(self) -> None:
+        if self._buffer_timer is None:
+            self._buffer_timer = self._loop.call_later(buffer_guard.LOOK_S, self._look_at_buffers)
+
+    def _look_at_buffers(self) -> None:
+        self._buffer_timer = None
+        if not (self._handshakes or self._connections.client_count):
+            return
+        self._watch_buffers()
+        try:
+            if not self._growth.has_grown(buffer_guard.resident_bytes()):
+                return
+        except OSError as error:
+            self._count("buffers_not_measured", error=str(error))
+            return
+        assert self._listener is not None
+        self._listener.monitor.drain()
+        numbers, known = self._handshakes.numbers(), self._connections.by_descriptor()
+        for one in to_close(self._buffered(), self._settings.max_buffered_bytes):
+            self._count("buffering_connections_closed", account=one.account, size_bytes=one.size_bytes)
+            if (connection := known.get(one.descriptor)) is None:
+                is_still = partial(self._handshakes.is_still, one.descriptor, numbers[one.descriptor])
+            else:
+                is_still = partial(self._connections.has, connection)
+                self._refuse(connection, SENDS_TOO_MUCH)
+            self._listener.hang_up(one.descriptor, is_still, 0)
+
+    def _buffered(self) -> Iterator[Buffered]:
+        for descriptor in self._handshakes.numbers():
+            yield Buffered("", descriptor, received_bytes(descriptor, self.relayed_bytes))
+        for descriptor, connection in self._connections.by_descriptor().items():
+            if connection.is_client:
+                arrived_bytes = received_bytes(descriptor, self.relayed_bytes)
+                # Framing is counted generously, which must not add up to a credit. 0: it could not be measured.
+                connection.read_bytes = min(connection.read_bytes, arrived_bytes or connection.read_bytes)
+                account = self._team_of(connection.principal) or connection.principal
+                yield Buffered(account, descriptor, arrived_bytes - connection.read_bytes)

@@ -34,6 +34,7 @@ COPY_BYTES = 16 << 20
 READ_TRIES = 20
 """Maximum attempts of a read that races with rotation."""
 
+_CUT_BY_TASK = "the task has cut its own output"
 _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL, errno.EXDEV)
 _READ = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY
 _WRITE = os.O_RDWR | os.O_NONBLOCK | os.O_NOCTTY
@@ -287,9 +288,12 @@ class OutputFiles:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         new = os.open(self._part(part), flags, 0o600, dir_fd=self._sandbox)
         try:
-            at = begin
-            while at < end:
-                at += _copy_range(live, new, min(end - at, COPY_BYTES), at)
+            # Holes stay holes: a task makes them for free, and root's writes are exempt from the sandbox's quota.
+            for at, stop in _data_ranges(live, begin, end):
+                os.lseek(new, at - begin, os.SEEK_SET)
+                while at < stop:
+                    at += _copy_range(live, new, min(stop - at, COPY_BYTES), at)
+            os.ftruncate(new, end - begin)
             if os.geteuid() == 0:
                 os.fchown(new, found.st_uid, found.st_gid)
             os.fchmod(new, stat.S_IMODE(found.st_mode))
@@ -341,8 +345,21 @@ def _can(live: int, mode: int) -> bool:
     return True
 
 
+def _data_ranges(file: int, at: int, end: int) -> Iterator[tuple[int, int]]:
+    """The parts of the range that are no holes. Raises OSError, also if the file ends before `end`."""
+    try:
+        while at < end and (begin := os.lseek(file, at, os.SEEK_DATA)) < end:
+            at = min(end, max(begin + 1, os.lseek(file, begin, os.SEEK_HOLE)))
+            yield begin, at
+    except OSError as error:
+        if error.errno != errno.ENXIO:  # no more data
+            raise
+    if os.fstat(file).st_size < end:
+        raise OSError(errno.ESTALE, _CUT_BY_TASK)
+
+
 def _copy_range(source: int, target: int, count: int, at: int) -> int:
-    """Copy from `at` to the end of `target`, by the kernel where it can (on XFS and btrfs without copying anything)."""
+    """Copy from `at` to the position of `target`, by the kernel where it can (XFS and btrfs share the blocks)."""
     try:
         copied = os.copy_file_range(source, target, count, at)
     except OSError as error:
@@ -350,7 +367,7 @@ def _copy_range(source: int, target: int, count: int, at: int) -> int:
             raise
         copied = os.write(target, os.pread(source, min(count, 1 << 20), at))
     if not copied:
-        raise OSError(errno.ESTALE, "the task has cut its own output")
+        raise OSError(errno.ESTALE, _CUT_BY_TASK)
     return copied
 
 

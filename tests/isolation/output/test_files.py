@@ -312,3 +312,16 @@ def test_whenever_the_mover_dies_everything_that_is_kept_is_read_once(
         finally:
             stream.close()
             shutil.rmtree(path)
+
+
+def test_holes_are_read_as_zeros_and_take_no_space_after_a_rotation(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.close, top := open_sandbox(str(tmp_path)))
+        live = stack.enter_context((tmp_path / "stdout").open("wb", buffering=0))
+        for at_bytes in (0, 3 << 20, 8 << 20):
+            os.pwrite(live.fileno(), b"data", at_bytes)
+        files = OutputFiles(top, "stdout")
+
+        assert files.rotate(1 << 20, 100)
+        assert [files.read(at, 4).data for at in (0, 1 << 20, 3 << 20, (8 << 20) - 4)] == [b"data", bytes(4)] * 2
+    assert sum(path.stat().st_blocks for path in tmp_path.iterdir()) * 512 < 1 << 20

@@ -21,7 +21,8 @@ def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_suspects(view), *_of_limits(view)]
     cluster = view.cluster
-    names = Counter(one.info.name for one in (*cluster.frameworks.values(), *cluster.completed))
+    known = (*cluster.frameworks.values(), *cluster.completed)
+    names = Counter(one.info.name for one in known if view.viewer.sees(one.framework_id))
     for framework in cluster.frameworks.values():
         if (framework.faults_since_us or not framework.connected) and view.viewer.sees(framework.framework_id):
             found += of_framework(framework, view.now_us, names[framework.info.name] == 1)

@@ -1,9 +1,9 @@
 """The `endpoints` query: the addresses of a service's ready tasks, derived from the master's tables.
 
-A service is named by `NAME` or, among teams, `NAME.ROLE` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that
-name in any other framework, as in Mesos-DNS), or by a framework id. The first row has the kind `service`, the others
-`endpoint`. An unknown service has no rows. If the leader changes between two pages, the list starts again with a
-`service` row.
+A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that name in any other framework,
+as in Mesos-DNS), or by a framework id. Among teams, a name may be followed by `.ROLE`. The first row has the kind
+`service`, the others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list
+starts again with a `service` row.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""
 
 Row = dict[str, Any]
+Source = tuple[FrameworkEntry, str]
 
 
 def position(after: str) -> tuple[int, int]:
@@ -56,29 +57,53 @@ def is_ready(cluster: ClusterState, task: TaskEntry) -> bool:
     return (task.framework_id, task.task_id) not in cluster.agents[task.agent_id].kills
 
 
-def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[tuple[FrameworkEntry, str]]:
+def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source]:
     """The frameworks that `service` names, each with the name of the wanted tasks (empty: all but sidecars).
 
     A name belongs to the principal of the service that the registry has under it, and otherwise to that of the oldest
     such framework. Age alone is not enough: any framework can choose its name and labels. Frameworks that the
-    viewer may not see take no part, so another team's cannot take a name.
+    viewer may not see take no part.
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
-    wanted, found, qualified = dns_name(service), [], []
+    wanted = dns_name(service)
+    found = _among_teams(viewer, cluster, wanted) if cluster.access.enforced else _named(viewer, cluster, wanted)
+    found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
+    owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
+    return [source for source in owned if source[0].info.name == service] or owned
+
+
+def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
+    found: list[Source] = []
     for framework in cluster.frameworks.values():
         name = dns_name(framework.info.name)
         if framework.info.labels.get("mesos-actor/kind") == "service":
             found += [(framework, "")] if name == wanted else []
-            if cluster.access.enforced and dns_name(qualified_name(name, framework.info.roles)) == wanted:
-                qualified.append((framework, ""))
         elif wanted.endswith(f".{name}"):
             found.append((framework, wanted.removesuffix(f".{name}")))
-    qualified = [source for source in qualified if viewer.sees(source[0].framework_id)]
-    found = qualified or [source for source in found if viewer.sees(source[0].framework_id)]
-    found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
-    owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
-    return [source for source in owned if source[0].info.name == service] or owned
+    return [source for source in found if viewer.sees(source[0].framework_id)]
+
+
+def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
+    """Like `_named`. A name that ends in a top-level role is only for that role's frameworks, and for those of
+    principals with the right `all`. Only these also keep a name that several teams have."""
+    access = cluster.access
+    roles = {(role,) for role in access.top_roles} | {one.info.roles[:1] for one in cluster.frameworks.values()}
+    endings = (dns_name(qualified_name("", one)) for one in roles)
+    ending = max((one for one in endings if wanted.endswith(one)), key=len, default="")
+
+    def is_in_role(source: Source) -> bool:
+        return dns_name(qualified_name("", source[0].info.roles)) == ending
+
+    def is_operators(source: Source) -> bool:
+        return access.has(source[0].info.principal, "all")
+
+    found = _named(viewer, cluster, wanted)
+    if ending:
+        qualified = list(filter(is_in_role, _named(viewer, cluster, wanted.removesuffix(ending))))
+        found = qualified or [source for source in found if is_in_role(source) or is_operators(source)]
+    is_disputed = len({access.home_of(source[0].info.principal) for source in found}) > 1
+    return list(filter(is_operators, found)) if is_disputed else found
 
 
 def _is_registered(framework: FrameworkEntry, task_name: str) -> bool:

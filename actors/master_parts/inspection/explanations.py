@@ -131,7 +131,8 @@ def _why_agent(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     yield {"kind": "host", **agent_row(view, agent), "events": _recent(view, agent_id=agent.agent_id)}
     if isinstance(agent, AgentEntry):
         tasks = Counter(task.framework_id for task in agent.tasks if task.state not in TERMINAL)
-        for framework_id in dict.fromkeys((*(task.framework_id for task in agent.tasks), *agent.executors)):
+        holders = dict.fromkeys((*(task.framework_id for task in agent.tasks), *agent.executors))
+        for framework_id in filter(view.viewer.sees, holders):
             framework = view.cluster.frameworks[framework_id]
             busy = bool(tasks[framework_id] or framework_id in agent.executors)
             yield {

@@ -3,6 +3,8 @@
 Paging is stateless: `next` is the last row's position in an order that is stable while rows are added and removed, so a
 row that exists throughout appears once. A query scans at most `MAX_SCAN` candidates per turn, and a page exceeds
 `MAX_PAGE_BYTES` by at most one row. A page may therefore be short or empty and still have a `next`.
+
+The asking team pays for a query's time, so sources skip the frameworks that it may not see before they build any row.
 """
 
 from __future__ import annotations
@@ -289,7 +291,8 @@ def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Ca
         framework_id = FrameworkId(match["framework_id"])
         one = cluster.frameworks.get(framework_id) or cluster.removed.get(framework_id)
         everyone = [] if one is None else [one]
-    known = [(number, framework) for framework in everyone if (number := id_number(framework.framework_id)) > after]
+    seen = (framework for framework in everyone if view.viewer.sees(framework.framework_id))
+    known = [(number, framework) for framework in seen if (number := id_number(framework.framework_id)) > after]
     known.sort(key=lambda pair: pair[0])
     for number, framework in known:
         work = 1 + len(framework.tasks) // TASKS_PER_CANDIDATE if isinstance(framework, FrameworkEntry) else 1
@@ -375,7 +378,8 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
     paths = {key: key for key in TaskEntry.__slots__} | of_summary
     wanted = [(attrgetter(paths[key]), value) for key, value in match.items() if key in paths]
     for section, frameworks in enumerate((view.cluster.frameworks.values(), view.cluster.completed)):
-        for framework in sorted(frameworks, key=lambda f: f.number):
+        seen = (framework for framework in frameworks if view.viewer.sees(framework.framework_id))
+        for framework in sorted(seen, key=lambda f: f.number):
             here = (section, framework.number)
             if here < start[:2] or match.get("framework_id", framework.framework_id) != framework.framework_id:
                 continue
@@ -434,6 +438,9 @@ def task_row(view: View, task: TaskEntry) -> Row:
 def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     for outstanding in view.offers.after(after, MAX_SCAN + 1):
         offer = outstanding.offer
+        if not view.viewer.sees(outstanding.framework_id):
+            yield offer.offer_id, None, 1
+            continue
         row = {
             "offer_id": offer.offer_id,
             "framework_id": outstanding.framework_id,

@@ -10,6 +10,7 @@ from typing import Any
 from unittest.mock import Mock, patch
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.actors.access.auditor import Auditor
 from mesos_actor.actors.access.exec_audit import MAX_HELD
@@ -24,7 +25,7 @@ from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address, AgentId, OperationId, Role, TaskId
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
@@ -440,6 +441,15 @@ def test_no_refusal_names_another_teams_volume() -> None:
     assert "does not contain" in text and "payroll" not in text
 
 
+@pytest.mark.parametrize("what", ["tasks", "frameworks"])
+def test_a_team_pays_for_no_row_of_another(what: str) -> None:
+    sim = teams()
+    with patch.object(Viewer, "visible", autospec=True, side_effect=Viewer.visible) as visible:
+        result = ask(sim, "wendy", Query(ID, what, limit=1))
+
+    assert (len(result.rows), visible.call_count, result.next) == (1, 1, "")
+
+
 def test_each_team_has_its_own_names_of_services() -> None:
     sim, spec = teams(), {"name": "db", "command": ["sleep", "900"], "cpus": "0.1"}
     first, second = (
@@ -456,6 +466,26 @@ def test_each_team_has_its_own_names_of_services() -> None:
     assert [resolved("olga", name) for name in ("db.web", "db.ads")] == [{first}, {second}]
     assert submit(sim, "service", spec | {"role": "ads"}, "alice") == second != first
     assert "another principal" in ask(sim, "bob", submission(sim, "service", spec | {"role": "ads/b"})).text
+
+
+@pytest.mark.parametrize("roles", [(), ("web",)])
+@pytest.mark.parametrize("name", ["db", "db.ads", "DB.ads", "ads"])
+@pytest.mark.parametrize("labels", [{}, {"mesos-actor/kind": "service"}])
+def test_no_framework_takes_another_teams_name(name: str, roles: tuple[Role, ...], labels: dict[str, str]) -> None:
+    sim, spec = teams(), {"name": "db", "command": ["sleep", "900"], "cpus": "0.1"}
+    older = submit(sim, "service", spec | {"role": "web", "name": "older"}, "wendy")
+    entry = sim.leader.cluster.frameworks[FrameworkId(older)]
+    sim.run(2)
+    entry.info = replace(entry.info, name=name, roles=roles, labels=labels)
+
+    def resolved(wanted: str) -> set[str]:
+        found = map(json.loads, ask(sim, "olga", Query(ID, "endpoints", {"service": wanted})).rows)
+        return {row.get("framework_id", "") for row in found}
+
+    assert not resolved("db.ads")
+    own = submit(sim, "service", spec | {"role": "ads"}, "alice")
+    sim.run(2)
+    assert resolved("db.ads") == {"", own} and older not in resolved("db")
 
 
 def test_a_preempted_task_is_not_told_the_other_teams_role() -> None:

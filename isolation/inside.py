@@ -66,7 +66,10 @@ def open_through(path: str, may_search: Callable[[os.stat_result], bool]) -> int
                 continue
             if stat.S_ISDIR((found := os.fstat(here)).st_mode) and not may_search(found):
                 raise OSError(errno.EACCES, os.strerror(errno.EACCES), path)
-            below = os.open(part, _HERE | os.O_NOFOLLOW, dir_fd=here)
+            try:  # only O_DIRECTORY triggers an automount, such as that of an NFS export
+                below = os.open(part, _HERE | os.O_NOFOLLOW | os.O_DIRECTORY, dir_fd=here)
+            except NotADirectoryError:
+                below = os.open(part, _HERE | os.O_NOFOLLOW, dir_fd=here)
             if stat.S_ISLNK(os.fstat(below).st_mode):
                 try:
                     target = os.readlink("", dir_fd=below)

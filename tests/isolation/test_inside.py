@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -157,3 +159,13 @@ def test_a_tree_is_written_to_through_no_link(root: int, tmp_path: Path) -> None
             with pytest.raises(NotADirectory, match=parts[0]):
                 tree.directory(parts, lambda _: None)
     assert [entry.name for entry in (tmp_path / "outside").iterdir()] == ["file"]
+
+
+def test_a_walk_of_the_host_triggers_automounts(tmp_path: Path) -> None:
+    """The kernel mounts `tracing` in debugfs on demand, like a directory of autofs."""
+    mounted = ("unshare", "--mount", "sh", "-c", 'mount -t debugfs none "$0" && "$@"', tmp_path)
+    if subprocess.run((*mounted, "test", "-e", tmp_path / "tracing/README"), check=False).returncode:
+        pytest.skip("needs the right to mount debugfs, with tracing")
+    program = "import sys; from mesos_actor.isolation.inside import open_through; open_through(sys.argv[1], bool)"
+
+    subprocess.run((*mounted, sys.executable, "-c", program, tmp_path / "tracing/README"), check=True)

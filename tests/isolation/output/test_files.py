@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -168,6 +169,15 @@ def test_a_layout_that_a_task_has_written_over_hurts_nobody(stream: Stream, bad:
     (stream.path / ".stdout.layout").write_bytes(bad)
 
     assert stream.check() == 0
+
+
+def test_a_layout_that_is_nested_too_deeply_counts_as_damaged(stream: Stream) -> None:
+    stream.write(100)
+    (stream.path / ".stdout.layout").write_bytes(b"{}")
+
+    with patch("msgspec.json.decode", side_effect=RecursionError) as decode:
+        assert stream.check() == 0
+    assert decode.called
 
 
 def test_a_layout_of_more_pieces_than_rotation_makes_opens_none_of_them(stream: Stream) -> None:

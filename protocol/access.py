@@ -105,6 +105,10 @@ class Access:
             if role in teams or len(teams) == 1
         }
         """Top-level role -> the team that it names, or else the only team that may use it."""
+        used = ((name, role) for name in self.first_roles for role in tops[name])
+        on_hosts = {self.home_of(name) if role == DEFAULT_ROLE else GROUP_PREFIX + role for name, role in used}
+        self.has_rivals = len(on_hosts) > 1
+        """Whether the work on a host can belong to several teams (`team_of`)."""
 
     def home_of(self, principal: str) -> str:
         """The team for which the principal's use of shared bounds counts, whatever role it acts in: `@ROLE`, with its

@@ -146,7 +146,7 @@ class Executors:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
-            launch = with_access(launch, self._workload.access.enforced, framework.info.principal, secrets)
+            launch = with_access(launch, self._workload.access, framework.info.principal, secrets)
             told = executor.size_told = self._update_of(ctx, executor)
             owner = framework.info.principal
             size = with_team_defaults(launch.resources, owner, self._workload.access, self._settings)

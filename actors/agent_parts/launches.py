@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.protocol import environment
+from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.secrets import SecretValue
@@ -105,12 +106,14 @@ def as_user(command: Command, framework: FrameworkInfo) -> Command:
 
 
 def with_access(
-    launch: LaunchContainer, enforced: bool, owner: Principal, secrets: Iterable[SecretValue]
+    launch: LaunchContainer, access: Access, owner: Principal, secrets: Iterable[SecretValue]
 ) -> LaunchContainer:
-    """Add the launch's privacy, and those of `secrets` that its command names. `enforced`: the access table is. Without
-    it, only the tasks of an `owner` that holds the cluster's key may read that key."""
+    """Add the launch's privacy, and those of `secrets` that its command names. Without an enforced table, only
+    the tasks of an `owner` that holds the cluster's key may read that key."""
     named = tuple(one for one in secrets if one.name in launch.command.secrets)
-    return replace(launch, private=enforced, prefers_private=not enforced and owner not in TRUSTED, secrets=named)
+    if access.enforced:
+        return replace(launch, private=True, is_only_team=not access.has_rivals, secrets=named)
+    return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
 
 
 def command_container(

@@ -208,7 +208,7 @@ class Tasks:
             closed = closed_ports(owner, access, self._settings, ctx.node, order.tasks if task.group else ())
             team = access.team_of(owner, role)
             launch = replace(launch, resources=size, principal=owner, closed_ports=closed, team_name=team)
-            launch = with_access(launch, access.enforced, owner, order.secrets)
+            launch = with_access(launch, access, owner, order.secrets)
         (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
 
     def _assign(

@@ -147,7 +147,7 @@ class RootIsolator(BaseIsolator):
         return user
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
-        store = self._caches.of(launch.team_name)
+        store = self._caches.of(launch.team_name, is_limited=launch.has_rivals)
         image = provide(store, spec, self._registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
         self._holds[launch.container_id] = store
         hold = partial(store.hold, image.image_id, launch.container_id)

@@ -150,7 +150,7 @@ class DiskIsolator(BaseIsolator):
         container_id = launch.container_id
         kept = _Kept(DiskRecord(container_id, os.fsencode(sandbox), wanted, wanted))
         self._kept[container_id] = kept
-        if self._projects is not None and launch.team_name:
+        if self._projects is not None and launch.has_rivals:
             root = roots_of(self._work_dir) / directory_name("container_id", container_id)
             project, root_bytes = self._projects.give_to_team(sandbox, str(root) if root.exists() else "", wanted)
             kept.record = replace(kept.record, project=project, root_bytes=root_bytes)

@@ -79,7 +79,7 @@ class VolumesPort:
                 usage = measured(str(path))
                 return VolumeTended(request, used_bytes=usage.used_bytes, incomplete=usage.incomplete)
             if request.action == "limit":
-                _limit(path, request.size_bytes)
+                _limit(path, request.size_bytes, request.limits_files)
             elif request.action == "create":
                 for folder in (*reversed(path.parents[:3]), path):  # not the disk itself, which must exist
                     if not folder.is_dir():
@@ -103,7 +103,7 @@ class VolumesPort:
             threads.close()
 
 
-def _limit(path: Path, size_bytes: int) -> None:
+def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
     """Set the volume's project quota, if its disk has them. Raises OSError.
 
     Only an empty directory joins its project: files cannot be renamed from one project into another.
@@ -119,7 +119,7 @@ def _limit(path: Path, size_bytes: int) -> None:
             if project > LAST_VOLUME_PROJECT:
                 raise OSError(f"{path} gets no project quota: its inode number is too large")
             quota_bytes = size_bytes + HEADROOM_BYTES
-            quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE)
+            quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if limits_files else 0)
             with os.scandir(descriptor) as entries:
                 if next(entries, None) is None:
                     quotas.assign(descriptor, project)

@@ -35,16 +35,18 @@ class ImageCaches:
         for path in (self._root, *(self._root / _TEAMS).glob("*")):
             self._at(path)
 
-    def of(self, team_name: str) -> ImageStore:
-        """Return the team's store, after creating it if needed. An empty name means no team."""
+    def of(self, team_name: str, *, is_limited: bool = True) -> ImageStore:
+        """Return the team's store, after creating it if needed, and set or lift its limit. An empty name means no team,
+        and no limit."""
         digest = hashlib.sha256(team_name.encode(errors="replace")).hexdigest()[:32]
-        return self._at(self._root / _TEAMS / digest if team_name else self._root)
+        store = self._at(self._root / _TEAMS / digest if team_name else self._root)
+        store.team_max_bytes = self._team_max_bytes if team_name and is_limited else None
+        return store
 
     def _at(self, path: Path) -> ImageStore:
         with self._lock:
             if path not in self._stores:
                 store = self._make(path)
-                store.team_max_bytes = None if path == self._root else self._team_max_bytes
                 store.open()
                 self._stores[path] = store
             return self._stores[path]

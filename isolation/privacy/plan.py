@@ -72,9 +72,9 @@ def with_privacy(
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
-    if launch.is_of_a_team and "mount" in confine.get("namespaces", ()):
+    if launch.is_of_a_team and not launch.is_only_team and "mount" in confine.get("namespaces", ()):
         confine["max_terminals"] = min(max(1, launch.resources.mem_bytes() // MEM_PER_TERMINAL_BYTES), MAX_TERMINALS)
-    if launch.team_name and can_fix_projects():
+    if launch.has_rivals and can_fix_projects():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
         confine["seccomp"] = seccomp.with_fixed_projects(confine.get("seccomp", b""), os.uname().machine)
     return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))

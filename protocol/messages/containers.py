@@ -49,6 +49,13 @@ class LaunchContainer(Message, frozen=True):
     of the other restrictions of a team's container."""
     team_name: str = ""
     """The team whose bounds and image cache apply (`Access.team_of`); empty if none do."""
+    is_only_team: bool = False
+    """Set if the access table has at most one team. Restrictions that only protect other teams are then left out."""
+
+    @property
+    def has_rivals(self) -> bool:
+        """Whether it belongs to one of several teams."""
+        return bool(self.team_name) and not self.is_only_team
 
     @property
     def is_of_a_team(self) -> bool:

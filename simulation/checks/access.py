@@ -114,6 +114,15 @@ class TasksRunAsGranted(KnowsTheRules):
         is_own = team == f"principal {owner}" or team in teams
         if launch.private and not (is_own or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} has the bounds and images of the team {team!r}")
+        if launch.is_only_team and all(len(_top_roles(table)) > 1 for table in self.tables if table.enforced):
+            self.fail(f"a task of {owner!r} runs as that of the only team")
+
+
+def _top_roles(table: AccessTable) -> set[str]:
+    """The top-level roles of the principals that lack the right `all`."""
+    free = {name for rule in table.rules if "all" in rule.rights for name in (rule.name, *rule.members)} | {*TRUSTED}
+    bound = (rule for rule in table.rules if {*(rule.members or (rule.name,))} - free)
+    return {role.partition("/")[0] for rule in bound for role in rule.roles} - {"*"}
 
 
 class TeamsSeeOnlyTheirOwn(KnowsTheRules):

@@ -35,6 +35,8 @@ from mesos_actor.simulation.world.world import World
 
 DISK_BYTES = 100 << 30
 """Disk size of a simulated machine."""
+DISK_INODES = DISK_BYTES >> 14
+"""One for each 16 KiB, as in ext4."""
 Runs = Callable[[LaunchContainer], Run]
 
 
@@ -127,11 +129,16 @@ class SimAgent:
         self.host.stop()
 
     def _disk(self) -> FakeDisk:
-        return FakeDisk(self._space, written=lambda: self.survivors.written_bytes)
+        return FakeDisk(
+            self._space, written=lambda: self.survivors.written_bytes, files=lambda: self.survivors.written_files
+        )
 
     def _space(self) -> Space:
         written = sum(self.survivors.written_bytes.values())
-        return Space(DISK_BYTES, 0 if self.host.disk_full else max(0, DISK_BYTES - written))
+        free_bytes = 0 if self.host.disk_full else max(0, DISK_BYTES - written)
+        return Space(
+            DISK_BYTES, free_bytes, DISK_INODES, max(0, DISK_INODES - sum(self.survivors.written_files.values()))
+        )
 
     def _disk_changed(self) -> None:
         look_at_disk(self.host)

@@ -70,6 +70,8 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     rss_bytes: int = 1 << 20
     written_bytes: int = 0
     """Bytes that the command writes to its sandbox when it starts."""
+    written_files: int = 0
+    """Empty files that it creates there."""
 
 
 class Fate(Enum):
@@ -152,6 +154,7 @@ class Survivors:
         self.free_permille = 1_000
         #: Disk usage of large sandboxes.
         self.written_bytes: dict[ContainerId, int] = {}
+        self.written_files: dict[ContainerId, int] = {}
         self.when_written: Callable[[], None] = lambda: None
         """Called when a container has written a large amount."""
 
@@ -312,7 +315,8 @@ class FakeContainerizer:
     def _started(self, container_id: ContainerId) -> None:
         container = self._survivors.containers.get(container_id)
         if container is not None:
-            if container.run.written_bytes:
+            if container.run.written_bytes or container.run.written_files:
+                self._survivors.written_files[container_id] = container.run.written_files
                 self._survivors.written_bytes[container_id] = container.run.written_bytes
                 self._survivors.when_written()
             self._ends.tell(ContainerStarted(container_id, container.pid))

@@ -16,18 +16,19 @@ _LOOK_US = int(FULL_LOOK_S * 1_000_000)
 
 
 class FakeDisk:
-    """Reports disk usage. `space` returns the free space and `written` the usage per sandbox. Call `look` after
-    changing either, because the port polls only while the disk is full."""
+    """Reports disk usage. `space` returns the free space, and `written` and `files` the usage per sandbox. Call `look`
+    after a change, because the port polls only while the disk is full."""
 
     def __init__(
         self,
         space: Callable[[], Space],
         listener: Address = local("agent"),  # noqa: B008 (a constant string)
         written: Callable[[], Mapping[ContainerId, int]] = dict,
+        files: Callable[[], Mapping[ContainerId, int]] = dict,
     ) -> None:
         self._space = space
         self._listener = listener
-        self._written = written
+        self._written, self._files = written, files
         self._lacking: Lacking = ""
         self._waits = self._closed = False
 
@@ -37,8 +38,12 @@ class FakeDisk:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, MeasureSandboxes) and principal == LOCAL:
-            written = self._written()
-            sizes = (SandboxSize(name, written.get(name, 0), 1, "all of it") for _, name in message.containers)
+            written, files, space = self._written(), self._files(), self._space()
+            inode_bytes = space.inodes and space.size_bytes // space.inodes
+            sizes = (
+                SandboxSize(name, written.get(name, 0), 1 + files.get(name, 0), "all of it", inode_bytes=inode_bytes)
+                for _, name in message.containers
+            )
             self._outlet.send(sender, SandboxSizes(tuple(sizes)))
         elif isinstance(message, LookAtDisk) and principal == LOCAL:
             self.look(asked=True)
@@ -57,7 +62,10 @@ class FakeDisk:
         self._lacking, missing = lacking(space := self._space(), LOW_BYTES, was)
         if self._lacking or was or asked:
             text = f"the disk {'is full' if self._lacking else 'has room again'}: {space.free_bytes} bytes are free"
-            self._outlet.send(self._listener, DiskSpace(space.free_bytes, missing, self._lacking, 0, text))
+            missing_bytes, missing_inodes = (0, missing) if self._lacking == "inodes" else (missing, 0)
+            self._outlet.send(
+                self._listener, DiskSpace(space.free_bytes, missing_bytes, self._lacking, missing_inodes, text)
+            )
         if self._lacking and not self._waits:
             self._waits = True
             self._outlet.call_later(_LOOK_US, self._look_again)

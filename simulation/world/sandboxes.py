@@ -73,6 +73,7 @@ class FakeSandbox:
             removed.append(container_id)
             del self._survivors.ended_us[container_id]
             self._survivors.written_bytes.pop(container_id, None)
+            self._survivors.written_files.pop(container_id, None)
             for key in [key for key in self._survivors.files if key[1] == container_id]:
                 del self._survivors.files[key]
                 self._survivors.kept_from.pop(key, None)

@@ -489,3 +489,9 @@ def test_a_teams_project_needs_no_free_id_covers_files_and_root_and_outlasts_the
     project = quotas.projects[str(counted.sandbox(A))]
     assert quotas.projects[str(upper)] == project != held
     assert (quotas.limits[project], quotas.inode_limits[project]) == (16 * MIB, 4_096)
+
+
+def test_the_only_teams_project_has_no_limit_on_files(counted: Bench) -> None:
+    counted.prepare(A, 6, team_name="lab", is_only_team=True)
+
+    assert counted.quotas is not None and counted.quotas.inode_limits == {FIRST_PROJECT: 0}

@@ -75,6 +75,12 @@ def test_a_teams_images_in_use_and_their_copies_are_limited(tmp_path: Path) -> N
         limited(tmp_path).of("lab").hold(lab.add(large("b"), "b").image_id, "b")
 
 
+def test_the_only_teams_images_are_not_limited(tmp_path: Path) -> None:
+    lab = limited(tmp_path).of("lab", is_limited=False)
+
+    assert all(lab.hold(lab.add(large(name), name).image_id, name) for name in "abc")
+
+
 def test_a_team_that_keeps_unpacking_loses_its_unused_images(tmp_path: Path) -> None:
     lab = limited(tmp_path).of("lab")
     for name in "abcd":

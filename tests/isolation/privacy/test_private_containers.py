@@ -291,3 +291,16 @@ def test_a_teams_task_gains_no_privileges_and_sets_no_file_attributes(
     output = bench.output(launch.container_id)
     assert "not supported while setting flags" in output and "NoNewPrivs:\t1" in output
     assert ExecContexts(bench.work_dir).read(launch.container_id).confine["seccomp"]  # for sessions and checks
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root sets project quotas")
+def test_the_only_teams_task_keeps_privileges_file_attributes_and_the_hosts_terminals(bench: Bench) -> None:
+    command = Command(("true",), user="nobody")
+    launch = LaunchContainer(
+        ContainerId("c"), FrameworkId("f"), command, Resources(), private=True, team_name="lab", is_only_team=True
+    )
+    bench.send(launch)
+
+    bench.expect(ContainerExited, launch.container_id)
+    confine = ExecContexts(bench.work_dir).read(launch.container_id).confine
+    assert "mount" in confine["namespaces"] and not {"no_new_privs", "seccomp", "max_terminals"} & confine.keys()

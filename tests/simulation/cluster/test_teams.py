@@ -17,7 +17,7 @@ from mesos_actor.actors.access.exec_audit import MAX_HELD
 from mesos_actor.actors.access.secret_store import SecretStore
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.agent_parts import client_requests
+from mesos_actor.actors.agent_parts import client_requests, tasks
 from mesos_actor.actors.agent_parts.workload import Workload
 from mesos_actor.actors.framework import executor_task
 from mesos_actor.actors.master_parts.launches import Launches
@@ -26,7 +26,7 @@ from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
-from mesos_actor.protocol.messages.access import ChangeAccess
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, SetRoleWeight
@@ -42,7 +42,7 @@ from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation, reserve
-from mesos_actor.simulation.cluster.agents import DISK_BYTES
+from mesos_actor.simulation.cluster.agents import DISK_BYTES, DISK_INODES
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
 from mesos_actor.simulation.cluster.rival import Rival
@@ -146,6 +146,7 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Viewer, "sees", lambda *_: True, "teams-see-only-their-own"),
         (client_requests, "may_see", lambda *_: True, "teams-see-only-their-own"),
         (Access, "team_of", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),
+        (tasks, "with_access", lambda one, *_: replace(one, is_only_team=True), "tasks-run-as-granted: .* only team"),
         (Access, "may_read", lambda *_: True, "sandboxes-are-private"),
         (Access, "has", lambda *_: True, "orders-are-authorized|nobody-acts|teams-see|sandboxes-are|tasks-run-as"),
         (SecretStore, "seal", lambda _self, _path, data: data, "secrets-stay-secret: .* Propose"),
@@ -553,6 +554,44 @@ def test_a_full_disk_costs_only_the_team_that_filled_it(monkeypatch: pytest.Monk
 
     left = list(sim.agents[0].survivors.written_bytes.values())
     assert (1_000 in left, left.count(DISK_BYTES // 2) < 2) == (knows_teams, True)
+
+
+@pytest.mark.parametrize("knows_teams", [True, False])
+def test_a_lack_of_inodes_spares_the_team_that_requested_its_share(
+    monkeypatch: pytest.MonkeyPatch, knows_teams: bool
+) -> None:
+    def writes(launch: LaunchContainer) -> Run:
+        return Run(duration_us=100_000_000, written_files=DISK_INODES * (6 if launch.principal == "alice" else 4) // 10)
+
+    if not knows_teams:
+        monkeypatch.setattr(Workload, "teams", lambda _: {})
+    sim = cluster(agents=1, resources=f"cpus:4;mem:1024;disk:{DISK_BYTES >> 20}", runs=writes)
+    sim.clients.ask(lambda name: ChangeAccess(name, RULES))
+    sim.run(1)
+    for owner, role, tenths in (("alice", "ads", 7), ("wendy", "web", 1)):
+        task = {"name": "t", "command": ["true"], "disk": (DISK_BYTES >> 20) * tenths // 10}
+        sim.add_framework(partial(Batch, batch_spec({"name": "b", "role": role, "task": [task]})), principal=owner)
+        sim.run(5)
+
+    assert [row["role"] for row in rows(sim, "olga", "tasks") if row["state"] == "RUNNING"] == [
+        "ads" if knows_teams else "web"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("rules", "has_rivals"), [(RULES, True), (RULES[1::2], False), ((RULES[1], rule("x", roles="*")), True)]
+)
+def test_only_a_team_with_rivals_gets_the_restrictions_that_protect_them(
+    rules: tuple[AccessRule, ...], has_rivals: bool
+) -> None:
+    runs = Mock(return_value=Run())
+    sim = cluster(agents=1, resources=RESOURCES, runs=runs)
+    sim.clients.ask(lambda name: ChangeAccess(name, rules))
+    sim.run(1)
+    run_batch(sim, "wendy", "web")
+    sim.until(lambda: runs.called)
+
+    assert runs.call_args.args[0].has_rivals == has_rivals
 
 
 def test_a_teams_executor_has_the_ports_of_its_tasks() -> None:

@@ -175,7 +175,7 @@ class ProcessContainerizer:
     # -- launching --------------------------------------------------------------------------------------------------
 
     def _on_launch(self, message: LaunchContainer) -> None:
-        container_id = message.container_id
+        container_id, message = message.container_id, self._client.adapted(message)
         failed = self._ends.failed(container_id)
         known = self._containers.get(container_id)
         if failed is not None:

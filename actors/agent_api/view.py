@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from functools import cache, partial
 from typing import NamedTuple
 
 import msgspec
@@ -130,14 +131,20 @@ class AgentView:
 
     def executors(self, principal: Principal) -> list[ExecutorView]:
         """Return the executors that `principal` may see, ended ones first. An executor sees only itself."""
-        running = {one.container_id: one for one in self.running()}
+        # The asker pays for the time, so nothing is built for what it may not see.
+        sees = cache(partial(may_see, self.workload, principal))
+        containers = (one for one in self.workload.containers.values() if sees(one.framework_id, one.container_id))
+        running = {one.container_id: _running(one) for one in containers}
         ended: dict[ContainerId, ExecutorView] = {}
-        tasks = [("completed", report) for report in self.workload.ended]
-        tasks += [(_list_of(run), run.report(whole=True)) for run in self.workload.runs()]
+        tasks = [
+            ("completed", report) for report in self.workload.ended if sees(report.framework_id, report.container_id)
+        ]
+        runs = (run for run in self.workload.runs() if sees(run.framework_id, run.container_id))
+        tasks += [(_list_of(run), run.report(whole=True)) for run in runs]
         for name, task in tasks:
             executor = running.get(task.container_id) or ended.setdefault(task.container_id, _ended(task))
             executor.tasks[name].append(self._row(task))
-        return [one for one in (ended | running).values() if self.is_visible(principal, one)]
+        return list((ended | running).values())
 
     def is_visible(self, principal: Principal, executor: ExecutorView) -> bool:
         return may_see(self.workload, principal, executor.framework_id, executor.container_id)

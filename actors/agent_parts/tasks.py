@@ -61,6 +61,9 @@ REFUSALS = {
     Reason.AGENT_DISCONNECTED: "The agent has left this master and registers anew",
 }
 
+MAX_TASKS_PER_TEAM = 10_000
+"""Among several teams. A request for the agent's state is one step, which takes time for each of a team's tasks."""
+
 
 class Tasks:
     """The tasks of this agent."""
@@ -161,6 +164,8 @@ class Tasks:
         count, is_shared = workload.run_count + len(self._queues.waiting), workload.access.enforced
         if count >= most or (is_shared and 2 * count >= most and workload.is_full_for(principal, most)):
             return f"The agent holds {count} tasks already (max_tasks)"
+        if count >= MAX_TASKS_PER_TEAM and workload.task_count_of_team(principal) >= MAX_TASKS_PER_TEAM:
+            return f"The agent holds {MAX_TASKS_PER_TEAM} tasks of this team, the most that it may"
         is_admitted = not is_shared or self._reports.retained.admits_task(principal, task, ctx.now_us)
         return "" if is_admitted else TOO_MUCH_RETAINED
 

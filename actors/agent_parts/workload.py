@@ -321,6 +321,12 @@ class Workload:
             del self.former_frameworks[next(iter(self.former_frameworks))]
         return True
 
+    def task_count_of_team(self, principal: Principal) -> int:
+        """The tasks of the principal's `timed_team`, without queued ones; 0 if it has no such team."""
+        team_of = self.access.timed_team
+        team = team_of(principal)
+        return sum(len(one.runs) for one in self.frameworks.values() if team and team_of(one.info.principal) == team)
+
     def is_full_for(self, principal: Principal, limit: int, *, executors: bool = False) -> bool:
         """Whether `limit` refuses another task, or executor, of `principal`. Teams share it by `is_full_for`, and
         their queued tasks count."""

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from mesos_actor.actors.agent_parts.client_requests import timed_team
 from mesos_actor.actors.http_agent import HttpAgent
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.apps.daemon.process_metrics import of_agent
@@ -16,14 +17,16 @@ from mesos_actor.apps.gateway.executor_credentials import ExecutorCredentials, K
 from mesos_actor.apps.gateway.host import HostLoadPort
 from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
+from mesos_actor.apps.gateway.team_meter import TeamMeter
 from mesos_actor.apps.gateway.tls import Tls
 from mesos_actor.isolation.launcher.wire import LOCK_NAME
 from mesos_actor.isolation.sandbox_browser import SandboxBrowser
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import ContainerId, Node
+from mesos_actor.protocol.ids import ContainerId, Node, Principal
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.transport.security import Keys
+from mesos_actor.transport.transport import Regulated
 
 DEFAULT_PORT = 5051
 LOOPBACK = "127.0.0.1"
@@ -60,8 +63,10 @@ class AgentHttp:
         others = Credentials(
             None if keys is None else keys.authorized, config.http_trust, (config.hostname, config.advertise)
         )
+        self._runtime = runtime
+        runtime.meter = meter = self._meter = TeamMeter(self._has_teams, self._team_of, {})
         if keys is None:
-            self._server = AgentServer(LOOPBACK, port, others)
+            self._server = AgentServer(LOOPBACK, port, others, queue=meter.queue)
         else:
             host = _host_of(listen).strip("[]")
             holders, tls = SocketHolders(self._executors), None
@@ -71,7 +76,8 @@ class AgentHttp:
                     runtime.log.event("warning", "certificate_unusable", {"text": f"{error}; the previous one stays"})
 
                 tls = Tls(keys.directory, required=config.http_tls == "on", report_bad=report)
-            self._server = AgentServer(host, port, ExecutorCredentials(executor_keys, holders, others), holders, tls)
+            credentials = ExecutorCredentials(executor_keys, holders, others)
+            self._server = AgentServer(host, port, credentials, holders, tls, meter.queue)
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: of_agent(runtime, work_dir / "launcher" / LOCK_NAME)))
         runtime.add_port("libprocess", LibprocessPort(AgentServer.actor))
@@ -81,12 +87,20 @@ class AgentHttp:
         """Return a new incarnation of the agent, whose process is `node`."""
         self.endpoint = f"{LOOPBACK if self._keys is None else _host_of(node)}:{self._server.port}"
         self._server.disconnect_clients()
+        if isinstance(self._runtime.transport, Regulated):
+            self._meter.others = self._runtime.transport
         self._agent = HttpAgent(replace(settings, http_endpoint=self.endpoint), str(self._work_dir))
         return self._agent
 
     def executor_environment(self, keys: Keys, container_id: ContainerId) -> dict[str, str]:
         """Return the variable with the token of the executor that has these keys."""
         return {environment.EXECUTOR_TOKEN: executor_token(keys, container_id)}
+
+    def _has_teams(self) -> bool:
+        return self._agent is not None and self._agent.workload.access.team_count > 1
+
+    def _team_of(self, principal: Principal) -> str:
+        return "" if self._agent is None else timed_team(self._agent.workload, principal)
 
     def _executors(self) -> dict[ContainerId, int]:
         return {} if self._agent is None else {one.container_id: one.pid for one in self._agent.workload.executors()}

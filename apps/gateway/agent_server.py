@@ -8,6 +8,7 @@ import socket
 from collections.abc import Callable, Mapping
 
 from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
+from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
 from mesos_actor.apps.gateway.http_server import Authenticate, HttpServer
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
@@ -28,6 +29,7 @@ MAX_SEARCHES, SEARCH_PAUSE_S = 50, 0.2
 
 
 class _PacedConnection(HttpConnection):
+    streams_past_queue = True
     is_full = False
     on_drained: Callable[[], None] | None = None
 
@@ -81,8 +83,9 @@ class AgentServer(HttpServer):
         authenticate: Authenticate,
         holders: SocketHolders | None = None,
         tls: Tls | None = None,
+        queue: FairQueue | None = None,
     ) -> None:
-        super().__init__(host, port, authenticate)
+        super().__init__(host, port, authenticate, queue)
         self._tls = tls
         self._first_bytes: FirstBytes | None = None
         self._holders = holders
@@ -117,7 +120,7 @@ class AgentServer(HttpServer):
             super().dispatch(exchange, connection, request)
 
     def _connection(self) -> HttpConnection:
-        connection = _PacedConnection(self, self._today)
+        connection = _PacedConnection(self, self._today, self._queue)
         connection.holders = self._holders
         return connection
 

@@ -112,8 +112,11 @@ class Owner(Protocol):
 class HttpConnection(asyncio.Protocol):
     """The server side of one connection. `date()` returns the value of the Date header.
 
-    With a `queue`, every request waits there once it is complete, and no request body is streamed.
+    With a `queue`, every request waits there once it is complete. No request body is streamed then, unless
+    `streams_past_queue` is set.
     """
+
+    streams_past_queue = False
 
     def __init__(self, owner: Owner, date: Callable[[], str], queue: FairQueue | None = None) -> None:
         self._queue = queue
@@ -220,7 +223,9 @@ class HttpConnection(asyncio.Protocol):
             self.abort()
         if self.transport.is_closing():
             return
-        if request.headers.get("content-type") == STREAMED and self._current is None and self._queue is None:
+        may_stream = self._queue is None or self.streams_past_queue
+        is_next = self._current is None and not self._waiting
+        if request.headers.get("content-type") == STREAMED and is_next and may_stream:
             request.more = True
             self._forget_deadline()
             self._take(request)

@@ -38,6 +38,14 @@ GC_AFTER = 50_000
 """Allocations between two runs of the cycle collector, which would otherwise scan the mirror too often."""
 
 
+def meter_of(gateway: MasterGateway) -> TeamMeter:
+    """The meter that charges teams for their requests to `gateway`, and for their frameworks there."""
+    mirror = gateway.feed.mirror
+    return TeamMeter(
+        lambda: mirror.access.team_count > 1, lambda name: mirror.access.timed_team(name), gateway.admission.subscribers
+    )
+
+
 class Gateway:
     """The gateway's actor and ports. Raises SecurityError if the keys cannot be read."""
 
@@ -58,7 +66,7 @@ class Gateway:
                 page_files=page_files(),
             )
         )
-        self._meter = TeamMeter(self._actor)
+        self._meter = meter_of(self._actor)
         self._server = SaslServer(Credentials(authorized, config.trust, hostnames), self._meter.queue)
 
     def _report_tls(self, error: MesosActorError) -> None:

@@ -1,38 +1,53 @@
-"""Pauses the requests of a team that takes too much of a gateway's time, by the rules of transport/stalls.py."""
+"""Pauses the HTTP requests of a team that takes too much of a process's time, by the rules of transport/stalls.py."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Mapping
 
-from mesos_actor.actors.gateway import MasterGateway
 from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.protocol.ids import Address, Node, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.transport.stalls import Stalls
+from mesos_actor.transport.transport import Meter
 
 LONG_STEP_NS = 30_000_000
 """A longer step is a stall. Decoding and converting a call takes much longer than the leader's work on it."""
 
 
 class TeamMeter:
-    """The transport.Meter of a gateway's process. A team pays for its requests and for its frameworks' actors."""
+    """The transport.Meter of a process that serves HTTP. A team pays for its requests, and for the messages to the
+    actors in `subscribers`, which maps each to its principal. `team_of` is as `Access.timed_team`."""
 
-    def __init__(self, gateway: MasterGateway) -> None:
-        self._mirror = gateway.feed.mirror
-        self._subscribers = gateway.admission.subscribers
+    def __init__(
+        self,
+        has_teams: Callable[[], bool],
+        team_of: Callable[[Principal], str],
+        subscribers: Mapping[Address, Principal],
+    ) -> None:
+        self._has_teams, self._team_of, self._subscribers = has_teams, team_of, subscribers
         self._stalls = Stalls(LONG_STEP_NS)
-        self.queue = FairQueue(team_of=lambda principal: self._mirror.access.timed_team(principal))
-        """The queue for the gateway's HTTP server."""
+        self.queue = FairQueue(team_of=team_of)
+        """The queue for the HTTP server."""
+        self.others: Meter | None = None
+        """Is asked about all other messages: the transport, if the process is also a master."""
+        self._is_for_others = False
 
     def has_teams(self) -> bool:
-        return self._mirror.access.team_count > 1
+        return self._has_teams() or (self.others is not None and self.others.has_teams())
 
     def payer_of(self, to: Address, sender: Address, principal: Principal, message: Message) -> str:
-        client = message.principal if isinstance(message, HttpRequest) else self._subscribers.get(to, "")
-        return self._mirror.access.timed_team(client)
+        client = message.principal if isinstance(message, HttpRequest) else self._subscribers.get(to)
+        self._is_for_others = client is None
+        if client is not None:
+            return self._team_of(client)
+        return "" if self.others is None else self.others.payer_of(to, sender, principal, message)
 
     def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
+        if self._is_for_others and self.others is not None:
+            self.others.charge(node, team, cpu_ns, elapsed_ns)
+            return
         now_us = time.monotonic_ns() // 1_000
         self._stalls.charge(team, cpu_ns, elapsed_ns, now_us)
         if pause_us := self._stalls.pause_us(team, now_us):

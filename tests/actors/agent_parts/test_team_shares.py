@@ -5,18 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.agent_api.view import AgentView
 from mesos_actor.actors.agent_parts import retained_data
+from mesos_actor.actors.agent_parts import tasks as agent_tasks
+from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL, timed_team
 from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
 from mesos_actor.actors.framework import command_task
 from mesos_actor.actors.schedulers.specs import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
-from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.ids import Address, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -83,6 +86,20 @@ def test_queued_tasks_count_towards_a_teams_bounds(bound: str, waiting: int, mon
     launch(sim, "ann", "ads", 1)
     sim.run(2)
     assert not agent.workload.queued_bytes
+
+
+def test_a_teams_tasks_on_an_agent_are_limited_and_cost_others_no_rows(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(agent_tasks, "MAX_TASKS_PER_TEAM", 1)
+    sim = among_teams(1)
+    launch(sim, "eve", "lab", 2)
+    launch(sim, "ann", "ads", 1)
+    agent = sim.agents[0].actor
+    assert not agent.queues.waiting and [run.role for run in agent.workload.runs()] == ["lab", "ads"]
+
+    containers = [EXECUTOR_PRINCIPAL + name for name in agent.workload.containers]
+    assert [timed_team(agent.workload, Principal(name)) for name in (*containers, "ann")] == ["@lab", "@ads", "@ads"]
+    view = Mock(workload=agent.workload)
+    assert len(AgentView.executors(view, Principal("ann"))) == view._row.call_count == 1
 
 
 def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:

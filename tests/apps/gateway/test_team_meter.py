@@ -12,6 +12,7 @@ import pytest
 from mesos_actor.actors.gateway import GatewaySettings, MasterGateway
 from mesos_actor.apps.gateway import accounts
 from mesos_actor.apps.gateway.http_server import HttpServer
+from mesos_actor.apps.gateway.process import meter_of
 from mesos_actor.apps.gateway.team_meter import TeamMeter
 from mesos_actor.protocol.ids import Address, Node, Principal, Role, local
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, PauseTeam
@@ -30,7 +31,7 @@ def meter() -> TeamMeter:
     rules = AccessRule("@lab", (EVE, MALLORY), roles=(Role("lab"),)), AccessRule(ANN, roles=(Role("ads"),))
     gateway.feed.mirror.access.load(AccessTable(rules, enforced=True))
     gateway.admission.subscribe(FRAMEWORK, EVE)
-    return TeamMeter(gateway)
+    return meter_of(gateway)
 
 
 def served(meter: TeamMeter, before: Callable[[], None] = lambda: None) -> list[str]:
@@ -77,3 +78,11 @@ def test_the_keys_of_a_team_share_the_limit_on_connections(meter: TeamMeter, mon
         server.identify(connection, Mock(headers={"user": name}))
 
     assert [name for name, connection in connections.items() if connection.abort.called] == [MALLORY]
+
+
+def test_a_masters_messages_in_the_same_process_are_charged_by_its_transport(meter: TeamMeter) -> None:
+    meter.others = transport = Mock(payer_of=lambda *_: "@lab")
+    team = meter.payer_of(local("master"), local("x"), EVE, FrameworkCall({}))
+
+    assert len(served(meter, lambda: meter.charge(Node(""), team, 10**9, 10**9))) == 4
+    transport.charge.assert_called_once_with("", "@lab", 10**9, 10**9)

@@ -15,7 +15,7 @@ from mesos_actor.actors.agent_api.executor_api import ExecutorApi
 from mesos_actor.actors.agent_api.files import Files
 from mesos_actor.actors.agent_api.measurements import FAMILIES, Measurements
 from mesos_actor.actors.agent_api.native_executors import RECEIVED, NativeExecutors
-from mesos_actor.actors.agent_api.nested_containers import NestedContainers
+from mesos_actor.actors.agent_api.nested_containers import RECORDIO, NestedContainers
 from mesos_actor.actors.agent_api.operator_api import AgentOperatorApi
 from mesos_actor.actors.agent_api.view import AgentView
 from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
@@ -71,6 +71,8 @@ class HttpAgent(Agent):
         self.routes["/state"] = Route(endpoints.state, READONLY)
         for do in (files.browse, files.read, files.download, files.debug):
             self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False)
+        self._streamed_routes = {path: route._replace(do=_refuse_stream) for path, route in self.routes.items()}
+        self._streamed_routes["/api/v1"] = self.routes["/api/v1"]
         return self._executor_api, files, measurements, self._nested, self._native
 
     def on_start(self, ctx: Context) -> None:
@@ -82,7 +84,8 @@ class HttpAgent(Agent):
     @handles(HttpRequest, sender=Sender.PORT)
     def on_http_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
         self._view.verbosity.note(ctx, request)
-        dispatch(ctx, self.routes, request, "/slave(1)")
+        # A request whose body is streamed has not waited for its team's turn.
+        dispatch(ctx, self._streamed_routes if request.more else self.routes, request, "/slave(1)")
 
     @handles(HttpDrained, sender=Sender.PORT)
     def on_http_drained(self, ctx: Context, _sender: Address, message: HttpDrained) -> None:
@@ -94,6 +97,10 @@ class HttpAgent(Agent):
         self._executor_api.on_gone(ctx, message.exchange)
         self._nested.on_gone(ctx, message.exchange)
         self._files.on_gone(message.exchange)
+
+
+def _refuse_stream(_ctx: Context, request: HttpRequest) -> None:
+    raise CallError(415, f"{request.path} takes no streamed body; send another Content-Type than {RECORDIO}")
 
 
 def _closed_to_executors(route: Route) -> Route:

@@ -192,3 +192,9 @@ def test_no_request_crashes_the_agent_or_goes_unanswered(rng: random.Random, tex
 def test_resource_providers_are_off() -> None:
     answer = Scene(sleeper("t")).call("REMOVE_RESOURCE_PROVIDER_CONFIG", "cluster", type="t", name="n")
     assert (answer.status, answer.body) == (500, b"Missing required flag --resource_provider_config_dir")
+
+
+def test_a_streamed_request_gets_no_answer_of_an_endpoint() -> None:
+    scene, streamed = busy(), {"more": True, "headers": {"content-type": "application/recordio"}}
+
+    assert {scene.get(path, "alice", **streamed).status for path in paths(scene)} <= {405, 415}

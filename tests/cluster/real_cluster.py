@@ -24,7 +24,8 @@ from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, LocalPr
 LIMIT_S = 600.0 if os.environ.get("MESOS_ACTOR_IN_VM") == "1" else 30.0
 """No condition that is waited for takes this long on a busy machine; past it the test fails and says what it saw. The
 emulated machine of scripts/vm is slow."""
-LOOK_AGAIN_S = 0.02
+LOOK_AGAIN_S = 2.0 if os.environ.get("MESOS_ACTOR_IN_VM") else 0.02
+"""The shortest pause between looks. A look is often a new connection, which takes time from what it awaits."""
 
 RESOURCES = "cpus:4;mem:1024;disk:1024;ports:[31000-31019]"
 
@@ -36,11 +37,11 @@ T = TypeVar("T")
 
 def until(condition: Callable[[], T], what: str, limit_s: float = LIMIT_S) -> T:
     """The first true value of `condition`. Fails, naming `what` and the last value, when there is none in time."""
-    deadline = time.monotonic() + limit_s
+    began_s = time.monotonic()
     while not (value := condition()):
-        if time.monotonic() > deadline:
+        if (waited_s := time.monotonic() - began_s) > limit_s:
             raise AssertionError(f"not within {limit_s:g} s: {what}; last seen: {value!r}")
-        time.sleep(LOOK_AGAIN_S)
+        time.sleep(max(LOOK_AGAIN_S, waited_s / 20))
     return value
 
 

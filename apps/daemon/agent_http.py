@@ -87,8 +87,8 @@ class AgentHttp:
         """Return a new incarnation of the agent, whose process is `node`."""
         self.endpoint = f"{LOOPBACK if self._keys is None else _host_of(node)}:{self._server.port}"
         self._server.disconnect_clients()
-        if isinstance(self._runtime.transport, Regulated):
-            self._meter.others = self._runtime.transport
+        transport: object = self._runtime.transport
+        self._meter.others = transport if isinstance(transport, Regulated) else None
         self._agent = HttpAgent(replace(settings, http_endpoint=self.endpoint), str(self._work_dir))
         return self._agent
 

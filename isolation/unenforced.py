@@ -11,12 +11,14 @@ from mesos_actor.isolation.privacy.plan import can_fix_projects
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.team_limits import MEM_PER_PID_BYTES, MEM_PER_TERMINAL_BYTES
 
-KERNEL = Path("/proc/sys/kernel")
+SYSCTL = Path("/proc/sys")
+AIO_EVENT_BYTES = 32
+"""The memory that a task pays for each event of io_setup(2)."""
 HIGHEST_PID_MAX = 1 << 22
 
 
 def unenforced(
-    work_dir: Path, resources: Resources, isolation: str, containerizers: Collection[str], kernel: Path = KERNEL
+    work_dir: Path, resources: Resources, isolation: str, containerizers: Collection[str], sysctl: Path = SYSCTL
 ) -> tuple[str, ...]:
     """Return the names of the unmet requirements of an agent that offers `resources`. Raises OSError."""
     disks = {work_dir, *(Path(one.details.root) for one in resources if one.details and one.details.root)}
@@ -28,8 +30,9 @@ def unenforced(
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",
         "project-quotas": not can_fix_projects() or any(map(why_no_quotas, disks)),
-        "pid-max": _setting(kernel / "pid_max") < needed_pids,
-        "pty-max": _setting(kernel / "pty/max") - _setting(kernel / "pty/reserve") < needed_terminals,
+        "pid-max": _setting(sysctl / "kernel/pid_max") < needed_pids,
+        "pty-max": _setting(sysctl / "kernel/pty/max") - _setting(sysctl / "kernel/pty/reserve") < needed_terminals,
+        "aio-max": _setting(sysctl / "fs/aio-max-nr") < resources.mem_bytes() // AIO_EVENT_BYTES,
         "docker": "docker" in containerizers,
     }
     return tuple(name for name, is_lacking in lacking.items() if is_lacking)

@@ -228,6 +228,10 @@ class ResourceOperations:
             raise InvalidInput(f"{there.brief() or 'Nothing'} does not contain {consumed.brief()}")
         if problem := rules.shrink_error(agent, operation):
             raise InvalidInput(problem)
+        access = self.cluster.access
+        if operation.kind == "SHRINK_VOLUME" and access.has_rivals and not access.has(principal, "roles"):
+            # The team's other tasks can fill the volume after its last scan, and the data would then count nowhere.
+            raise InvalidInput("Among several teams, shrinking a volume needs the right 'roles'; ask an operator")
         return after
 
     def _ledger(self, agent: AgentEntry) -> Ledger:

@@ -38,6 +38,7 @@ UNENFORCED = {
     "project-quotas": "no project quotas, so a task can fill the disk; start the agent with --disk-image SIZE",
     "pid-max": "kernel.pid_max is low, so a team can take all process ids; set it to 4194304 and restart the agent",
     "pty-max": "kernel.pty.max is low, so a team can take all terminals; set it to 1048576 and restart the agent",
+    "aio-max": "fs.aio-max-nr is low, so a task can take all of it; set it to 1099511627776 and restart the agent",
     "docker": "tasks in Docker Engine have no limit on disk or ports, and share its images",
 }
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""

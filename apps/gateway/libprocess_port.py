@@ -19,6 +19,8 @@ from mesos_actor.protocol.senders import Sender, may_send
 GATEWAY = local("gateway")
 CONNECT_TIMEOUT_S = 10.0
 MAX_WAITING_BYTES = 16 << 20
+MAX_TOTAL_BYTES = 80 << 20
+"""Limit on the unsent bytes of all peers. Above it, those that have been behind longest are disconnected."""
 MAX_CLOSING = 256
 """Limit on connections that are sending their final messages; the oldest is aborted."""
 ACCEPTS: Mapping[type[Message], Sender] = {PeerMessage: Sender.PORT, ClosePeer: Sender.PORT}
@@ -58,14 +60,16 @@ class Peer(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._port.lost(self._name, self)
 
+    @property
+    def unsent_bytes(self) -> int:
+        return len(self._waiting) if self._transport is None else self._transport.get_write_buffer_size()
+
     def write(self, data: bytes) -> None:
         if self._transport is None:
             self._waiting += data
-            waiting = len(self._waiting)
         else:
             self._transport.write(data)
-            waiting = self._transport.get_write_buffer_size()
-        if waiting > MAX_WAITING_BYTES:
+        if self.unsent_bytes > MAX_WAITING_BYTES:
             self.close()
 
     def finish(self) -> None:
@@ -89,6 +93,9 @@ class LibprocessPort:
         self._actor = actor
         self._peers: dict[str, Peer] = {}
         self._closing: dict[Peer, None] = {}
+        #: At least each peer's unsent bytes, in the order in which they fell behind; and their sum.
+        self._behind: dict[Peer, int] = {}
+        self._behind_bytes = 0
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -100,7 +107,7 @@ class LibprocessPort:
             peer = self._peers.get(message.to)
             if peer is None:
                 peer = self._peers[message.to] = Peer(self, message.to)
-            peer.write(request_of(message))
+            self._write(peer, request_of(message))
         elif isinstance(message, ClosePeer) and message.peer in self._peers:
             peer = self._peers.pop(message.peer)
             self._closing[peer] = None
@@ -108,9 +115,22 @@ class LibprocessPort:
             if len(self._closing) > MAX_CLOSING:
                 next(iter(self._closing)).close()
 
+    def _write(self, peer: Peer, data: bytes) -> None:
+        if not peer.unsent_bytes:
+            self._behind_bytes -= self._behind.pop(peer, 0)
+        self._behind[peer] = self._behind.get(peer, 0) + len(data)
+        self._behind_bytes += len(data)
+        peer.write(data)
+        if self._behind_bytes > MAX_TOTAL_BYTES:  # buffers drain without notice
+            self._behind = {one: one.unsent_bytes for one in self._behind if one.unsent_bytes}
+            self._behind_bytes = sum(self._behind.values())
+        while self._behind_bytes > MAX_TOTAL_BYTES:
+            next(iter(self._behind)).close()
+
     def lost(self, name: str, peer: Peer) -> None:
         """Report a lost peer. A later message opens a new connection."""
         self._closing.pop(peer, None)
+        self._behind_bytes -= self._behind.pop(peer, 0)
         if self._peers.get(name) is peer:
             del self._peers[name]
             self._outlet.send(self._actor, PeerGone(name))

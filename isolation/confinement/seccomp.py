@@ -38,11 +38,22 @@ SET_ATTRIBUTES: Final = (0x401C5820, 0x40086602, 0x40046602)
 """FS_IOC_FSSETXATTR, FS_IOC_SETFLAGS and FS_IOC32_SETFLAGS. They set a file's project, or its inheritance."""
 FILE_SETATTR: Final = 469
 """The system call that does the same, from Linux 6.17. It has this number in every ABI."""
-IOCTL_NUMBERS: Final[dict[str, dict[int, tuple[int, ...]]]] = {
-    "x86_64": {AUDIT_ARCH["x86_64"]: (16, 514), 0x40000003: (54,)},
-    "aarch64": {AUDIT_ARCH["aarch64"]: (29,), 0x40000028: (54,)},
+_CLONE3: Final = 435
+_NEW_USER_NAMESPACE: Final = 0x10000000
+
+
+class Abi(NamedTuple):
+    """An ABI's numbers, without _X32_BIT, of ioctl and of the calls that take CLONE_ flags: clone and unshare."""
+
+    ioctl: tuple[int, ...]
+    cloning: tuple[int, ...]
+
+
+ABIS: Final = {
+    "x86_64": {AUDIT_ARCH["x86_64"]: Abi((16, 514), (56, 272)), 0x40000003: Abi((54,), (120, 310))},
+    "aarch64": {AUDIT_ARCH["aarch64"]: Abi((29,), (220, 97)), 0x40000028: Abi((54,), (120, 337))},
 }
-"""Machine -> each ABI that it runs -> the numbers of ioctl, without _X32_BIT."""
+"""Machine -> each ABI that it runs."""
 
 
 class Call(NamedTuple):
@@ -159,21 +170,35 @@ def default_program(capabilities: Collection[str], machine: str) -> bytes:
     return _packed([*program, (_RETURN, 0, 0, ALLOW)])
 
 
-def with_fixed_projects(program: bytes, machine: str) -> bytes:
-    """Return a filter that denies setting file attributes, and leaves all other calls to `program`, or allows them if
-    that is empty. A file's owner could otherwise take it out of its project quota. The error is that of a file system
-    without attributes, which programs expect. `machine` must be in IOCTL_NUMBERS."""
-    deny = (_RETURN, 0, 0, EOPNOTSUPP)
+def with_team_rules(program: bytes, machine: str) -> bytes:
+    """Return a filter that denies two things, and leaves all other calls to `program`, or allows them if that is empty.
+    `machine` must be in ABIS.
+
+    - Setting file attributes, by which a file's owner could take it out of its project quota. The error is that of a
+      file system without attributes, which programs expect.
+    - New user namespaces, whose mounts and devices use up tables that the whole host shares.
+    """
+    unsupported = (_RETURN, 0, 0, EOPNOTSUPP)
     requests: _Block = [(_LOAD, 0, 0, _ARGUMENTS + 8)]
     for request in SET_ATTRIBUTES:
-        requests += [(_IF_EQUAL, 0, 1, request), deny]
+        requests += [(_IF_EQUAL, 0, 1, request), unsupported]
+    flags = [(_LOAD, 0, 0, _ARGUMENTS), (_IF_SET, 0, 1, _NEW_USER_NAMESPACE), (_RETURN, 0, 0, EPERM)]
     first: _Block = []
-    for arch, numbers in IOCTL_NUMBERS[machine].items():
-        block = [(_LOAD, 0, 0, _NUMBER), (_AND, 0, 0, _X32_BIT - 1), (_IF_EQUAL, 0, 1, FILE_SETATTR), deny]
-        block += [(_IF_EQUAL, len(numbers) - i, 0, number) for i, number in enumerate(numbers)]
-        block += [(_JUMP, 0, 0, len(requests)), *requests]
+    for arch, abi in ABIS[machine].items():
+        block = [
+            *_for_calls((FILE_SETATTR,), [unsupported]),
+            *_for_calls(abi.ioctl, requests),
+            *_for_calls((_CLONE3,), _judgement("clone3")),
+            *_for_calls(abi.cloning, flags),
+        ]
         first += [(_LOAD, 0, 0, _ARCH), (_IF_EQUAL, 0, len(block), arch), *block]
     return _packed(first) + (program or _packed([(_RETURN, 0, 0, ALLOW)]))
+
+
+def _for_calls(numbers: tuple[int, ...], block: _Block) -> _Block:
+    """Instructions that run `block` for the calls with these numbers, and skip it for others."""
+    tests = [(_IF_EQUAL, len(numbers) - i, 0, number) for i, number in enumerate(numbers)]
+    return [(_LOAD, 0, 0, _NUMBER), (_AND, 0, 0, _X32_BIT - 1), *tests, (_JUMP, 0, 0, len(block)), *block]
 
 
 def _packed(program: _Block) -> bytes:

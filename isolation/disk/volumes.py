@@ -118,7 +118,8 @@ def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
             project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
             if project > LAST_VOLUME_PROJECT:
                 raise OSError(f"{path} gets no project quota: its inode number is too large")
-            quota_bytes = size_bytes + HEADROOM_BYTES
+            # Among teams, the headroom of many small volumes must not add up to more than they have reserved.
+            quota_bytes = size_bytes + (min(HEADROOM_BYTES, size_bytes // 4) if limits_files else HEADROOM_BYTES)
             quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if limits_files else 0)
             with os.scandir(descriptor) as entries:
                 if next(entries, None) is None:

@@ -76,13 +76,13 @@ def with_privacy(
         confine["max_terminals"] = min(max(1, launch.resources.mem_bytes() // MEM_PER_TERMINAL_BYTES), MAX_TERMINALS)
     if launch.has_rivals and can_fix_projects():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
-        confine["seccomp"] = seccomp.with_fixed_projects(confine.get("seccomp", b""), os.uname().machine)
+        confine["seccomp"] = seccomp.with_team_rules(confine.get("seccomp", b""), os.uname().machine)
     return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))
 
 
 def can_fix_projects() -> bool:
     """Whether this process keeps teams' files in their project quotas. Without CAP_SYS_ADMIN it sets no quotas."""
-    return _may_mount() and os.uname().machine in seccomp.IOCTL_NUMBERS
+    return _may_mount() and os.uname().machine in seccomp.ABIS
 
 
 def _with_own_memory(confine: dict[str, Any]) -> dict[str, Any]:

@@ -433,7 +433,7 @@ class AgentInfo(Value, frozen=True):
     capabilities: Few[Id[str]] = ()
     """See capabilities.py."""
     unenforced: Few[Id[str]] = ()
-    """What keeps it from separating teams: `root`, `cgroups`, `project-quotas`, `pid-max`, `pty-max`, `docker`."""
+    """What keeps it from separating teams, such as `cgroups` or `project-quotas`: see isolation/unenforced.py."""
 
 
 class TaskReport(Value, frozen=True):

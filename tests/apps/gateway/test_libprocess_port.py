@@ -5,6 +5,9 @@ from __future__ import annotations
 import asyncio
 import random
 
+import pytest
+
+from mesos_actor.apps.gateway import libprocess_port
 from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.protocol.ids import Address, Node, Principal, local
 from mesos_actor.protocol.messages.base import Message
@@ -88,3 +91,18 @@ def test_a_closed_peer_gets_its_last_message_and_is_not_reported() -> None:
             assert outlet.said.empty()
 
     asyncio.run(asyncio.wait_for(main(), 10))
+
+
+def test_above_the_total_the_peer_that_has_been_behind_longest_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(libprocess_port, "MAX_TOTAL_BYTES", 10_000)
+
+    async def main() -> list[Message]:
+        port, outlet = LibprocessPort(), Outlet()
+        port.start(outlet)
+        for name, size_bytes in (("old", 1_000), ("new", 4_000), ("old", 1_000), ("new", 4_000)):
+            message = PeerMessage(f"{name}@127.0.0.1:1", "master@127.0.0.1:5050", "Some", bytes(size_bytes))
+            port.on_message(local("gateway"), "", Principal("local"), message)
+        port.close()
+        return [outlet.said.get_nowait() for _ in range(outlet.said.qsize())]
+
+    assert asyncio.run(main()) == [PeerGone("old@127.0.0.1:1")]

@@ -21,7 +21,7 @@ from mesos_actor.isolation.confinement.seccomp import (
     LAST_KNOWN,
     Call,
     default_program,
-    with_fixed_projects,
+    with_team_rules,
 )
 from mesos_actor.protocol.errors import InvalidInput
 
@@ -151,7 +151,7 @@ def test_no_abi_sets_a_files_project_and_all_other_calls_are_judged_as_before(
     machine: str, arch: int, base: int, ioctl: int
 ) -> None:
     default = default_program((), machine)
-    alone, both = (with_fixed_projects(program, machine) for program in (b"", default))
+    alone, both = (with_team_rules(program, machine) for program in (b"", default))
     denied = [(ioctl, 0x401C5820), (ioctl, 1 << 32 | 0x401C5820), (ioctl, 0x40086602), (ioctl, 0x40046602), (469, 0)]
     others = [(ioctl, 0x801C581F), (ioctl, 0x5412), (1, 0x401C5820), (165, 0), (468, 0)]
 
@@ -160,3 +160,21 @@ def test_no_abi_sets_a_files_project_and_all_other_calls_are_judged_as_before(
 
     assert {*verdicts(alone, denied), *verdicts(both, denied)} == {EOPNOTSUPP}
     assert (set(verdicts(alone, others)), verdicts(both, others)) == ({ALLOW}, verdicts(default, others))
+
+
+@pytest.mark.parametrize(
+    ("machine", "arch", "base", "numbers"),
+    [
+        ("x86_64", 0, 0, (56, 272)),
+        ("x86_64", 0, 0x40000000, (56, 272)),
+        ("x86_64", I386, 0, (120, 310)),
+        ("aarch64", 0, 0, (220, 97)),
+        ("aarch64", 0x40000028, 0, (120, 337)),
+    ],
+)
+def test_no_abi_lets_a_team_make_a_user_namespace(machine: str, arch: int, base: int, numbers: tuple[int, int]) -> None:
+    def of(number: int, flags: int) -> int:
+        return verdict(with_team_rules(b"", machine), machine, base | number, (flags, 0), arch)
+
+    assert [of(number, flags) for number in numbers for flags in (0x10020011, 0x3D0F00)] == [EPERM, ALLOW] * 2
+    assert (of(435, 0), of(1, 0x10000000)) == (ENOSYS, ALLOW)

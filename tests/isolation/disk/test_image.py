@@ -28,12 +28,20 @@ def test_an_image_needs_an_empty_directory_and_free_space(tmp_path: Path, files:
 
 
 def test_an_agent_names_what_its_host_lacks(tmp_path: Path) -> None:
-    (tmp_path / "pty").mkdir()
-    for name, value in {"pid_max": 32_768, "pty/max": 1_280, "pty/reserve": 1_024}.items():
+    limits = {"kernel/pid_max": 32_768, "kernel/pty/max": 1_280, "kernel/pty/reserve": 1_024, "fs/aio-max-nr": 1 << 27}
+    for name, value in limits.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{value}\n")
 
     def lacking(mem_mib: int, isolation: str, *containerizers: str) -> set[str]:
         return {*unenforced(Path("/proc"), Resources.of(mem=mem_mib), isolation, containerizers, tmp_path)} - {"root"}
 
     assert lacking(4_096, "cgroups") == {"project-quotas"}
-    assert lacking(4_112, "process", "docker") == {"project-quotas", "pid-max", "pty-max", "cgroups", "docker"}
+    assert lacking(4_112, "process", "docker") == {
+        "project-quotas",
+        "pid-max",
+        "pty-max",
+        "aio-max",
+        "cgroups",
+        "docker",
+    }

@@ -41,7 +41,7 @@ from mesos_actor.protocol.messages.secrets import PutSecret, RemoveSecret, Secre
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import ResourceOperation, reserve
+from mesos_actor.protocol.resources.operations import ResourceOperation, create_volume, reserve, resize_volume
 from mesos_actor.simulation.cluster.agents import DISK_BYTES, DISK_INODES
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
@@ -426,6 +426,18 @@ def test_a_team_gets_half_of_an_agents_tasks_a_disk_limit_and_no_port_of_others(
     assert {one.resources.disk_bytes() >> 20 for one in launches} == {1_024}
     assert {one.closed_ports[-1] for one in launches} == {(31_000, 31_009)}
     assert len({queue_of(one) for one in launches}) == 2
+
+
+def test_only_an_operator_shrinks_a_teams_volume() -> None:
+    sim = teams()
+    agent = next(iter(sim.leader.cluster.agents.values()))
+    reservation = reserve(Resources.of(disk=8), "web")
+    creation = create_volume(reservation.resources, "v", "data")
+    assert ask(sim, "cluster", ChangeResources(ID, agent.agent_id, (reservation, creation))).ok
+    order = ChangeResources(OperationId("less"), agent.agent_id, (resize_volume(creation.resources, 4),))
+
+    assert "needs the right 'roles'" in ask(sim, "wendy", order).text
+    assert ask(sim, "cluster", order).ok
 
 
 def test_no_refusal_names_another_teams_volume() -> None:

@@ -17,6 +17,8 @@ MAX_TASK_BYTES = 256 << 20
 """A team's tasks of custom executors, and its queued and ended tasks. At the limit, its new tasks are dropped."""
 MAX_UPDATE_BYTES = 128 << 20
 """A team's unacknowledged updates. At the limit, its executors must send theirs again later."""
+LABEL_BYTES = 1_000
+"""What a task's label counts beyond its text, for the time that it adds to a request for the agent's state."""
 TOO_MUCH_RETAINED = f"The agent keeps {MAX_TASK_BYTES >> 20} MiB of your team's tasks; acknowledge their ends"
 RECOUNT_US = 100_000
 """The least interval between two counts of a team that is at a limit."""
@@ -51,7 +53,7 @@ class RetainedData:
             sum_bytes, counted_us = sum(map(size_of, self._runs_of(key[0]))), now_us
             sum_bytes += self._queued_bytes(key[0]) if isinstance(value, Task) else 0
         has_room = sum_bytes < limit_bytes
-        self._sums[key] = sum_bytes + (len(msgspec.msgpack.encode(value)) if has_room else 0), counted_us
+        self._sums[key] = sum_bytes + (_size_bytes(value) if has_room else 0), counted_us
         return has_room
 
     def _queued_bytes(self, team: str) -> int:
@@ -65,10 +67,14 @@ class RetainedData:
                 yield from framework.runs.values()
 
 
+def _size_bytes(value: Task | Status) -> int:
+    return len(msgspec.msgpack.encode(value)) + (LABEL_BYTES * len(value.labels) if isinstance(value, Task) else 0)
+
+
 def _task_bytes(run: TaskRun) -> int:
     if run.task.executor is None and not run.stream.terminal:
         return 0
-    run.size_bytes = run.size_bytes or len(msgspec.msgpack.encode(run.task))
+    run.size_bytes = run.size_bytes or _size_bytes(run.task)
     return run.size_bytes
 
 

@@ -21,6 +21,8 @@ from mesos_actor.protocol.messages.history import DAY_US, QueryHistory, ReadHist
 from mesos_actor.runtime.history.store import FRAMEWORKS, TASKS, is_integer
 
 MAX_INTEGER = (1 << 63) - 1
+MAX_FILTER_VALUES = 100
+"""Limit on the values of one filter. Each row is compared with all roles of a filter."""
 _IS_LIVE = "(ended_us = 0 AND agent_id IN (SELECT value FROM json_each(:agents)))"
 _LAST_US = f"(CASE WHEN {_IS_LIVE} THEN max(:now_us, seen_us) ELSE seen_us END)"
 _ELAPSED_US = f"max(0, {_LAST_US} - launched_us)"
@@ -123,6 +125,8 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
         found.append(f"(principal = :viewer OR {_has_role('roles')})")
     for name, wanted in query.match.items():
         column, parameter = _dimension(query.table, name), f"match_{name}"
+        if (count := wanted.count(",") + 1) > MAX_FILTER_VALUES:
+            raise InvalidInput(f"{name}: {count} values are too many; ask for at most {MAX_FILTER_VALUES} at once")
         values[parameter] = json.dumps([wanted, *wanted.split(",")])  # an id may contain commas
         found.append(
             _has_role(parameter) if name == "role" else f"{column} IN (SELECT value FROM json_each(:{parameter}))"

@@ -102,6 +102,14 @@ def test_a_teams_tasks_on_an_agent_are_limited_and_cost_others_no_rows(monkeypat
     assert len(AgentView.executors(view, Principal("ann"))) == view._row.call_count == 1
 
 
+def test_labels_count_for_more_than_their_text(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retained_data, "MAX_TASK_BYTES", 50 * retained_data.LABEL_BYTES)
+    retained = retained_data.RetainedData(among_teams(1).agents[0].actor.workload)
+    task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(30)})
+
+    assert [retained.admits_task("eve", task, 0) for _ in range(3)] == [True, True, False]
+
+
 def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:
     sim = among_teams(1)
     for principal, role in (("eve", "lab"), ("mallory", "lab"), ("ann", "ads")):

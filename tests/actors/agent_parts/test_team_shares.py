@@ -104,7 +104,8 @@ def test_a_teams_tasks_on_an_agent_are_limited_and_cost_others_no_rows(monkeypat
 
 def test_labels_count_for_more_than_their_text(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retained_data, "MAX_TASK_BYTES", 50 * retained_data.LABEL_BYTES)
-    retained = retained_data.RetainedData(among_teams(1).agents[0].actor.workload)
+    (sim := among_teams(1)).run(1)
+    retained = retained_data.RetainedData(sim.agents[0].actor.workload)
     task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(30)})
 
     assert [retained.admits_task("eve", task, 0) for _ in range(3)] == [True, True, False]

@@ -20,6 +20,8 @@ class ImageFacts(msgspec.Struct, frozen=True):
     used_ns: int
     """When it was last used."""
     held: bool
+    record_bytes: int = 0
+    """What it takes besides its layers."""
 
 
 class LayerFacts(msgspec.Struct, frozen=True):
@@ -40,6 +42,7 @@ def to_remove(
     uses = Counter(diff_id for image in images for diff_id in set(image.layers))
     unused = [diff_id for diff_id in sizes if not uses[diff_id]]
     left_bytes = sum(sizes.values()) - sum(sizes[diff_id] for diff_id in unused)
+    left_bytes += sum(image.record_bytes for image in images)
     gone = []
     for image in sorted(images, key=lambda image: (image.used_ns, image.image_id)):
         if left_bytes <= max_bytes:
@@ -47,6 +50,7 @@ def to_remove(
         if image.held:
             continue
         gone.append(image.image_id)
+        left_bytes -= image.record_bytes
         for diff_id in sorted(set(image.layers)):
             uses[diff_id] -= 1
             if not uses[diff_id] and diff_id in sizes:

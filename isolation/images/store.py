@@ -45,6 +45,8 @@ from mesos_actor.runtime.checksummed import Unusable, seal, unseal
 MAX_IMAGE_BYTES = 64 << 30
 """Maximum unpacked size of one image."""
 MAX_NAMES = 100_000
+MAX_TEAM_NAMES = 1_000
+"""A team's store forgets its oldest names above this number. Their images are then looked up again."""
 LOCK_PAUSE_S = 0.05
 """Delay between attempts to acquire the unpack lock."""
 _COPY = " copy"
@@ -240,11 +242,14 @@ class ImageStore:
     def _make_room(self, layers: Iterable[LayerBlob], staging: Path) -> int | None:
         """Return what new layers of a team may take. Their size is unknown, so first evict down to half of the limit.
         That must happen here: `collect` does nothing while a team keeps unpacking."""
-        if self.team_max_bytes is None or all(self._layer(layer.diff_id) for layer in layers):
+        if self.team_max_bytes is None:
             return None
+        adds_layers = not all(self._layer(layer.diff_id) for layer in layers)
         (evicted := staging / "evicted").mkdir()
         with self._locked():
-            self._collect(self.team_max_bytes // 2, evicted)
+            self._collect(self.team_max_bytes // (2 if adds_layers else 1), evicted)
+            for name in sorted((self._root / "names").iterdir(), key=os.path.getmtime)[:-MAX_TEAM_NAMES]:
+                name.unlink()
             room_bytes = max(0, self.team_max_bytes - self._held_bytes(self._holds()))
         remove_all(evicted)
         return room_bytes
@@ -342,14 +347,18 @@ class ImageStore:
         return [path.read_text(errors="replace") for path in (self._root / "holds").iterdir()]
 
     def _held_bytes(self, holds: list[str]) -> int:
-        """The size of the held layers and copies. A damaged hold counts nothing."""
+        """The size of the held layers, records and copies. A damaged hold counts nothing."""
         layers: set[str] = set()
-        copies_bytes = 0
+        own_bytes = 0
         for text, count in Counter(holds).items():
             if self._is_here(image_id := text.removesuffix(_COPY)) and (image := self.get(image_id)):
                 layers.update(image.layers)
-                copies_bytes += count * image.size_bytes if text != image_id else 0
-        return copies_bytes + sum(record.unpacked.size_bytes for record in map(self._layer, layers) if record)
+                own_bytes += self._record_bytes(image_id) + (count * image.size_bytes if text != image_id else 0)
+        return own_bytes + sum(record.unpacked.size_bytes for record in map(self._layer, layers) if record)
+
+    def _record_bytes(self, image_id: str) -> int:
+        """The space of an image's record, which holds its configuration. It counts only for a team."""
+        return 0 if self.team_max_bytes is None else self._image_path(image_id).stat().st_blocks * 512
 
     def release(self, container_id: str) -> None:
         """Release the container's image. Call after the container and its mounts are gone."""
@@ -393,8 +402,10 @@ class ImageStore:
         for path in (self._root / "images").iterdir():
             image = self._read(path, StoredImage)
             if image is not None:
-                used_ns = path.stat().st_mtime_ns
-                images.append(ImageFacts(image.image_id, image.layers, used_ns, all_held or image.image_id in held))
+                used_ns, is_held = path.stat().st_mtime_ns, all_held or image.image_id in held
+                images.append(
+                    ImageFacts(image.image_id, image.layers, used_ns, is_held, self._record_bytes(image.image_id))
+                )
             else:
                 path.unlink()  # outdated or damaged; recreated on demand
         layers = []

@@ -26,6 +26,8 @@ MEM_PER_TERMINAL_BYTES: Final = MIN_MEM_BYTES
 PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
 """About the processor time that the agent needs for one probe, outside the task's limits. A command's supervisor is a
 Python process."""
+MAX_TASK_LABELS: Final = 100
+"""Each label adds to the time of a request for an agent's state, also after its task has ended."""
 MAX_IO_WEIGHT: Final = 100
 """The weight of a task that sets none."""
 MAX_RLIMITS: Final = {

@@ -24,7 +24,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
-from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import SimCluster
 from tests.actors.agent_api.http_scene import Owner
@@ -109,6 +109,14 @@ def test_labels_count_for_more_than_their_text(monkeypatch: pytest.MonkeyPatch) 
     task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(30)})
 
     assert [retained.admits_task("eve", task, 0) for _ in range(3)] == [True, True, False]
+
+
+@pytest.mark.parametrize(("count", "is_refused"), [(100, False), (101, True)])
+def test_a_teams_task_has_at_most_100_labels(count: int, is_refused: bool) -> None:
+    task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(count)})
+    problem = among_teams(1).leader.cluster.access.launch_error(FrameworkInfo("f", principal="eve"), "lab", task)
+
+    assert ("101 labels" in (problem or "")) == is_refused == bool(problem)
 
 
 def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:

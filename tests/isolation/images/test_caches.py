@@ -6,14 +6,17 @@ import gzip
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from mesos_actor.isolation.images import store as image_store
 from mesos_actor.isolation.images.caches import ImageCaches
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.garbage import fair_level
 from mesos_actor.isolation.images.pull import provide
+from mesos_actor.isolation.images.source import Resolved
 from mesos_actor.isolation.images.store import ImageStore
 from mesos_actor.protocol.messages.values import ContainerSpec
-from tests.isolation.images.image_files import archive, member
+from tests.isolation.images.image_files import archive, member, sha
 from tests.isolation.images.test_store import BASE, OTHER, MemorySource
 
 
@@ -73,6 +76,31 @@ def test_a_teams_images_in_use_and_their_copies_are_limited(tmp_path: Path) -> N
     assert lab.hold(held, "copy", is_copied=True)
     with pytest.raises(ImageError, match="with this image"):
         limited(tmp_path).of("lab").hold(lab.add(large("b"), "b").image_id, "b")
+
+
+class Configured(MemorySource):
+    """An image of the common layer, with a large configuration of its own."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(BASE)
+        self._name = name
+
+    def resolve(self) -> Resolved:
+        found = super().resolve()
+        return Resolved(sha(self._name.encode()), replace(found.config, cmd=(self._name * 200_000,)), found.layers)
+
+
+def test_a_teams_configurations_and_names_are_limited_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image_store, "MAX_TEAM_NAMES", 3)
+    lab = limited(tmp_path).of("lab")
+    for name in "abcde":
+        lab.add(Configured(name), name)
+    assert [name for name in "abcde" if lab.find(name)] == ["c", "d", "e"]
+
+    with pytest.raises(ImageError, match="with this image"):
+        for name in "edc":
+            lab.hold(lab.add(Configured(name), name).image_id, name)
+    assert sum(map(bool, map(lab.find, [name for name in "uvwxyz" if lab.add(Configured("e"), name)]))) == 4
 
 
 def test_the_only_teams_images_are_not_limited(tmp_path: Path) -> None:

@@ -6,13 +6,18 @@ needs no code of its own if its rows name their framework or role, and its texts
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Iterable
+from typing import Any, TypeVar
 
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
+from mesos_actor.protocol.access import DEFAULT_ROLE
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.events import ROLE_EVENT_KINDS
+from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 Row = dict[str, Any]
+Known = TypeVar("Known", bound=FrameworkEntry | FrameworkRecord)
 
 
 class Viewer:
@@ -23,6 +28,26 @@ class Viewer:
         self.sees_all = cluster.access.sees_all(principal)
         self._cluster = cluster
         self._seen: dict[str, bool] = {}
+        tops = (role.partition("/")[0] for role in cluster.access.grant(principal).roles if role != DEFAULT_ROLE)
+        self._prefixes = ("",) if self.sees_all else tuple(tops)
+
+    @property
+    def role_prefixes(self) -> tuple[str, ...]:
+        """Every visible role begins with one of these."""
+        return (*self._prefixes, DEFAULT_ROLE)
+
+    def among(self, frameworks: Iterable[Known]) -> list[Known]:
+        """The visible frameworks. Another team's take very little time, for which the asker would be paused."""
+        principal, prefixes = self.principal, self._prefixes
+        return [
+            one
+            for one in frameworks
+            if self.sees_all
+            or (
+                (one.info.principal == principal or _first_named(one.info.roles).startswith(prefixes))
+                and self.sees(one.framework_id)
+            )
+        ]
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One whose record is gone is visible only to those who see everything."""
@@ -50,3 +75,11 @@ class Viewer:
     def _items(self, items: list[Any]) -> list[Any]:
         shown = (self.visible(item) if isinstance(item, dict) else item for item in items)
         return [item for item in shown if item is not None]
+
+
+def _first_named(roles: tuple[str, ...]) -> str:
+    """The first role other than `*`; empty if there is none."""
+    for role in roles:
+        if role != DEFAULT_ROLE:
+            return role
+    return ""

@@ -122,8 +122,9 @@ class Allocator(Protocol):
         """When the next filter expires, so that `allocate` should be called even without an event; None: never."""
         raise NotImplementedError
 
-    def shares(self) -> list[tuple[Role, FrameworkId | None, int]]:
-        """(role, framework or None for the role itself, dominant share in millionths), in path order."""
+    def shares(self, prefixes: tuple[str, ...] = ("",)) -> list[tuple[Role, FrameworkId | None, int]]:
+        """(role, framework or None for the role itself, dominant share in millionths), in path order; only of
+        the roles that begin with one of `prefixes`."""
         raise NotImplementedError
 
     def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:

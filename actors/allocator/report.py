@@ -20,10 +20,10 @@ _GENERAL = ("inactive-framework", "suppressed")
 """The reasons that are given even for an agent that a constraint excludes."""
 
 
-def shares(tree: RoleTree) -> list[tuple[Role, FrameworkId | None, int]]:
+def shares(tree: RoleTree, prefixes: tuple[str, ...]) -> list[tuple[Role, FrameworkId | None, int]]:
     """See `Allocator.shares`. The shares are unweighted, so that they can be compared with the weights."""
     found: list[tuple[Role, FrameworkId | None, int]] = []
-    for path in sorted(tree.roles):
+    for path in sorted(path for path in tree.roles if path.startswith(prefixes)):
         node, role = tree.roles[path], Role(path)
         found.append((role, None, tree.share_of(node.amounts)))
         found += [(role, name, tree.share_of(node.clients[name].amounts)) for name in sorted(node.clients)]

@@ -21,10 +21,10 @@ def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_suspects(view), *_of_limits(view)]
     cluster = view.cluster
-    known = (*cluster.frameworks.values(), *cluster.completed)
-    names = Counter(one.info.name for one in known if view.viewer.sees(one.framework_id))
-    for framework in cluster.frameworks.values():
-        if (framework.faults_since_us or not framework.connected) and view.viewer.sees(framework.framework_id):
+    live = view.viewer.among(cluster.frameworks.values())
+    names = Counter(one.info.name for one in (*live, *view.viewer.among(cluster.completed)))
+    for framework in live:
+        if framework.faults_since_us or not framework.connected:
             found += of_framework(framework, view.now_us, names[framework.info.name] == 1)
     return sorted(found, key=lambda problem: problem.severity != "critical")
 

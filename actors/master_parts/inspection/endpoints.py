@@ -16,7 +16,7 @@ from typing import Any
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.protocol.access import qualified_name
+from mesos_actor.protocol.access import Access, qualified_name
 from mesos_actor.protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
 from mesos_actor.protocol.messages.discovery import NamedPort
 from mesos_actor.protocol.task_state import TaskState
@@ -66,30 +66,29 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
-    wanted = dns_name(service)
-    found = _among_teams(viewer, cluster, wanted) if cluster.access.enforced else _named(viewer, cluster, wanted)
+    wanted, seen = dns_name(service), viewer.among(cluster.frameworks.values())
+    found = _among_teams(cluster.access, seen, wanted) if cluster.access.enforced else _named(seen, wanted)
     found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
     return [source for source in owned if source[0].info.name == service] or owned
 
 
-def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
+def _named(frameworks: list[FrameworkEntry], wanted: str) -> list[Source]:
     found: list[Source] = []
-    for framework in cluster.frameworks.values():
+    for framework in frameworks:
         name = dns_name(framework.info.name)
         if framework.info.labels.get("mesos-actor/kind") == "service":
             found += [(framework, "")] if name == wanted else []
         elif wanted.endswith(f".{name}"):
             found.append((framework, wanted.removesuffix(f".{name}")))
-    return [source for source in found if viewer.sees(source[0].framework_id)]
+    return found
 
 
-def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
+def _among_teams(access: Access, frameworks: list[FrameworkEntry], wanted: str) -> list[Source]:
     """Like `_named`. A name that ends in a top-level role is only for that role's frameworks, and for those of
     principals with the right `all`. Only these also keep a name that several teams have."""
-    access = cluster.access
-    roles = {(role,) for role in access.top_roles} | {one.info.roles[:1] for one in cluster.frameworks.values()}
-    endings = (dns_name(qualified_name("", one)) for one in roles)
+    roles = {(role,) for role in access.top_roles} | {one.info.roles[:1] for one in frameworks}
+    endings = map(dns_name, {qualified_name("", one) for one in roles})
     ending = max((one for one in endings if wanted.endswith(one)), key=len, default="")
 
     def is_in_role(source: Source) -> bool:
@@ -98,9 +97,9 @@ def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sou
     def is_operators(source: Source) -> bool:
         return access.has(source[0].info.principal, "all")
 
-    found = _named(viewer, cluster, wanted)
+    found = _named(frameworks, wanted)
     if ending:
-        qualified = list(filter(is_in_role, _named(viewer, cluster, wanted.removesuffix(ending))))
+        qualified = list(filter(is_in_role, _named(frameworks, wanted.removesuffix(ending))))
         found = qualified or [source for source in found if is_in_role(source) or is_operators(source)]
     is_disputed = len({access.home_of(source[0].info.principal) for source in found}) > 1
     return list(filter(is_operators, found)) if is_disputed else found

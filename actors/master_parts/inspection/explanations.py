@@ -160,8 +160,8 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
 def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     task_id, framework_id = match["task_id"], match.get("framework_id")
     found = False
-    for framework in (*view.cluster.frameworks.values(), *view.cluster.completed):
-        if framework_id not in (None, "", framework.framework_id) or not view.viewer.sees(framework.framework_id):
+    for framework in view.viewer.among((*view.cluster.frameworks.values(), *view.cluster.completed)):
+        if framework_id not in (None, "", framework.framework_id):
             continue
         for group in task_groups(framework, task_id):
             for task in group:

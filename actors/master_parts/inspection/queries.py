@@ -163,9 +163,8 @@ def status_row(view: View) -> Row:
     modes = Counter(agent_mode(cluster, agent) for agent in ordered)
     frameworks = Counter("active" if f.connected else "disconnected" for f in cluster.frameworks.values())
     tasks: Counter[str] = Counter()
-    for framework in cluster.frameworks.values():
-        if view.viewer.sees(framework.framework_id):
-            tasks.update(map(_STATE_OF, framework.tasks.values()))
+    for framework in view.viewer.among(cluster.frameworks.values()):
+        tasks.update(map(_STATE_OF, framework.tasks.values()))
     # Disconnected agents do not count as capacity, even if tasks still run there.
     here = [agent for agent in cluster.agents.values() if agent.connected]
     return {
@@ -291,7 +290,7 @@ def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Ca
         framework_id = FrameworkId(match["framework_id"])
         one = cluster.frameworks.get(framework_id) or cluster.removed.get(framework_id)
         everyone = [] if one is None else [one]
-    seen = (framework for framework in everyone if view.viewer.sees(framework.framework_id))
+    seen = view.viewer.among(everyone)
     known = [(number, framework) for framework in seen if (number := id_number(framework.framework_id)) > after]
     known.sort(key=lambda pair: pair[0])
     for number, framework in known:
@@ -348,8 +347,9 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
 
 def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
     """Every role in use, with its weight and dominant share in millionths."""
-    shares = {role: share for role, framework, share in view.allocator.shares() if framework is None}
-    members: Counter[str] = Counter(role for f in view.cluster.frameworks.values() for role in f.info.roles)
+    found, seen = view.allocator.shares(view.viewer.role_prefixes), view.viewer.among(view.cluster.frameworks.values())
+    shares = {role: share for role, framework, share in found if framework is None}
+    members: Counter[str] = Counter(role for framework in seen for role in framework.info.roles)
     for role in sorted({*shares, *members, *view.cluster.weights, *view.cluster.quotas}):
         if role > after:
             row = {
@@ -378,8 +378,7 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
     paths = {key: key for key in TaskEntry.__slots__} | of_summary
     wanted = [(attrgetter(paths[key]), value) for key, value in match.items() if key in paths]
     for section, frameworks in enumerate((view.cluster.frameworks.values(), view.cluster.completed)):
-        seen = (framework for framework in frameworks if view.viewer.sees(framework.framework_id))
-        for framework in sorted(seen, key=lambda f: f.number):
+        for framework in sorted(view.viewer.among(frameworks), key=lambda f: f.number):
             here = (section, framework.number)
             if here < start[:2] or match.get("framework_id", framework.framework_id) != framework.framework_id:
                 continue

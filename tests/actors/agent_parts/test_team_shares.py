@@ -114,7 +114,9 @@ def test_labels_count_for_more_than_their_text(monkeypatch: pytest.MonkeyPatch) 
 @pytest.mark.parametrize(("count", "is_refused"), [(100, False), (101, True)])
 def test_a_teams_task_has_at_most_100_labels(count: int, is_refused: bool) -> None:
     task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(count)})
-    problem = among_teams(1).leader.cluster.access.launch_error(FrameworkInfo("f", principal="eve"), "lab", task)
+    problem = among_teams(1).leader.cluster.access.launch_error(
+        FrameworkInfo("f", principal=Principal("eve")), "lab", task
+    )
 
     assert ("101 labels" in (problem or "")) == is_refused == bool(problem)
 

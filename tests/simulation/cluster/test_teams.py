@@ -463,6 +463,19 @@ def test_a_team_pays_for_no_row_of_another(what: str) -> None:
     assert (len(result.rows), visible.call_count, result.next) == (1, 1, "")
 
 
+@pytest.mark.parametrize("what", ["tasks", "frameworks", "status", "problems", "endpoints", "roles"])
+def test_a_query_does_not_look_at_another_teams_frameworks_and_roles(what: str) -> None:
+    sim = teams()
+    with (
+        patch.object(Access, "may_see", autospec=True, side_effect=Access.may_see) as frameworks,
+        patch.object(Access, "may_see_role", autospec=True, side_effect=Access.may_see_role) as roles,
+    ):
+        ask(sim, "wendy", Query(ID, what, {"service": "db"} if what == "endpoints" else {}))
+
+    assert {call.args[2].principal for call in frameworks.call_args_list} == {"wendy"}
+    assert "ads" not in {call.args[2] for call in roles.call_args_list}
+
+
 def test_each_team_has_its_own_names_of_services() -> None:
     sim, spec = teams(), {"name": "db", "command": ["sleep", "900"], "cpus": "0.1"}
     first, second = (

@@ -30,6 +30,8 @@ from mesos_actor.protocol.resources.operations import checkpointed
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
+LEAST_HEADROOM_BYTES = 64 << 10
+"""So the smallest volume has limits too: a limit of 0 bytes or files is none."""
 FIRST_VOLUME_PROJECT, LAST_VOLUME_PROJECT = 1 << 30, (1 << 32) - 2
 """A volume's project id is the first plus its directory's inode number. So it is unique on its disk, unrecorded."""
 
@@ -119,7 +121,8 @@ def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
             if project > LAST_VOLUME_PROJECT:
                 raise OSError(f"{path} gets no project quota: its inode number is too large")
             # Among teams, the headroom of many small volumes must not add up to more than they have reserved.
-            quota_bytes = size_bytes + (min(HEADROOM_BYTES, size_bytes // 4) if limits_files else HEADROOM_BYTES)
+            share_bytes = max(LEAST_HEADROOM_BYTES, size_bytes // 4) if limits_files else HEADROOM_BYTES
+            quota_bytes = size_bytes + min(HEADROOM_BYTES, share_bytes)
             quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if limits_files else 0)
             with os.scandir(descriptor) as entries:
                 if next(entries, None) is None:

@@ -190,7 +190,10 @@ def test_a_volume_cannot_be_filled_beyond_its_project_quota_until_it_is_grown(ex
     assert (fits(14), fits(16)) == (True, False)
     assert not port._tend(TendVolume("limit", volume, 20 * MIB)).error
     assert (fits(29), fits(31)) == (True, False)
-    for limits_files in (True, False):  # 10 MiB of headroom allow 2,560 files
+    assert not port._tend(TendVolume("limit", volume, 20 * MIB, True)).error
+    (path / "file").unlink()
+    assert (fits(24), fits(26)) == (True, False)
+    for limits_files in (True, False):
         assert not port._tend(TendVolume("limit", volume, 0, limits_files)).error
         done = subprocess.run(["sh", "-c", "rm -f file; seq 2600 | xargs touch"], cwd=path, user=65534, check=False)
         assert bool(done.returncode) == limits_files

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.isolation.linux import tree_name
-from tests.cluster.real_cluster import Cluster, until
+from mesos_actor.transport.security import create_cluster_key
+from tests.cluster.real_cluster import RESOURCES, Cluster, until
 
 pytestmark = [pytest.mark.cgroup, pytest.mark.slow]
 
@@ -62,6 +63,25 @@ def small_disk(cluster: Cluster) -> Iterator[None]:
     subprocess.run(["umount", "-l", str(place)], check=True)
 
 
+@pytest.mark.usefixtures("_only_in_the_machine")
+def test_one_host_uses_cgroups_and_tells_why_a_task_was_killed(place: Path) -> None:
+    """The short form of the next test. Each further process of ours takes half a minute of emulation."""
+    create_cluster_key(keys := place / "keys-of-one")
+    one = Cluster(place / "one", keys)
+    try:
+        env = {"MESOS_ACTOR_MASTER_MAX_MISSED_PINGS": "100"}
+        one.start("both", "--port", "0", "--work-dir", str(one.directory / "work"), "--resources", RESOURCES, env=env)
+        one.masters = one.ready("both")["address"]
+        show = "cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/pids.max"
+        hog = one.cli("run", "--mem", "64", "--limit", "pids:30", "--shell", "--", f"{show}; {GROW}")
+
+        assert (hog.status, hog.out) == (128 + signal.SIGKILL, "30\n"), f"{hog}\n{one.logs()}"
+        assert [row["reason"] for row in one.rows("tasks")] == ["CONTAINER_LIMITATION_MEMORY"]
+    finally:
+        one.end()
+
+
+@pytest.mark.thorough
 @pytest.mark.usefixtures("small_disk")
 def test_limits_and_causes_reach_whoever_asked_for_them(cluster: Cluster) -> None:
     """An agent that joins a cluster uses cgroups without being told. It is killed while a task runs, which lives on
@@ -110,6 +130,7 @@ def test_limits_and_causes_reach_whoever_asked_for_them(cluster: Cluster) -> Non
     agent.ended()
 
 
+@pytest.mark.thorough
 def test_ordinary_user_runs_an_agent_in_the_cgroup_that_was_delegated_to_it(cluster: Cluster, place: Path) -> None:
     (TOP / "cgroup.subtree_control").write_text("+cpu +memory +pids")
     part = TOP / "of-the-user"

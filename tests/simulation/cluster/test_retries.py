@@ -55,7 +55,11 @@ def _cases() -> Iterator[tuple[str, Key, bool]]:
 
 def _parameters() -> list[object]:
     return [
-        pytest.param(key, id=f"{kind}-{key[0]}-{key[1]}-{key[2]}", marks=[] if first else [pytest.mark.slow])
+        pytest.param(
+            key,
+            id=f"{kind}-{key[0]}-{key[1]}-{key[2]}",
+            marks=[] if first else [pytest.mark.slow, pytest.mark.thorough],
+        )
         for kind, key, first in _cases()
     ]
 

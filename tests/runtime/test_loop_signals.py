@@ -15,14 +15,14 @@ from mesos_actor.runtime.loop_signals import loop_signals
 number = signal.Signals(int(sys.argv[1]))
 
 def child_of(number):
-    child = os.fork()
-    if child == 0:
-        signal.alarm(10)
-        try:
+    try:
+        child = os.fork()
+        if child == 0:
+            signal.alarm(10)
             signal.pause()
-        except KeyboardInterrupt:  # it came after the fork was done: Python's own way to take it
-            signal.signal(number, signal.SIG_DFL)
-            os.kill(os.getpid(), number)
+    except KeyboardInterrupt:  # it came at any time after the fork was done: Python's own way to take it
+        signal.signal(number, signal.SIG_DFL)
+        os.kill(os.getpid(), number)
     os.kill(child, number)  # at once, before it has done anything
     return child
 

@@ -73,7 +73,18 @@ def bench(real_bench: type[Any], engine: PretendedEngine, tmp_path: Path) -> Ite
             "no such program": Command(("no-such-program",)),
         }
 
+        forgotten: tuple[str, ...] = ()
+
+        def send(self, *messages: object) -> None:
+            self.forgotten += tuple(one.container_id for one in messages if isinstance(one, ForgetContainer))
+            real_bench.send(self, *messages)
+
         def drop_agent(self) -> None:
+            def are_removed() -> bool:
+                names = [one.name for one in list(engine.containers.values())]
+                return not any(container_id in name for container_id in self.forgotten for name in names)
+
+            self.until(are_removed, "the removals")  # they run on threads, and closing would cancel them
             self.do(self.port.close)
 
         def wait_for_file(self, path: Path, content: str = "") -> str:

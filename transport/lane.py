@@ -1,6 +1,9 @@
 """The sockets of the lane: CURVE links between one client and its workers, on the running asyncio loop.
 
 Each side makes its own key pair, and learns the other's public key through the cluster. Delivery is at most once.
+
+ZeroMQ's limit on size applies to each part of a message, and also before the peer has shown a key, when it takes only
+one part at a time. So frames travel in small parts, and a peer without a key can make a process buffer only one.
 """
 
 from __future__ import annotations
@@ -15,10 +18,13 @@ from collections.abc import Callable, Sequence
 import zmq
 from zmq.utils import z85
 
+from mesos_actor.transport.buffer_guard import FRAMING_BYTES
 from mesos_actor.transport.descriptors import reserved
 from mesos_actor.transport.zap import ZAP_ADDRESS
 from mesos_actor.transport.zmq_sockets import MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
 
+PART_BYTES = 32 << 10
+"""A longer frame is sent in parts of this size. A peer that begins a longer part is disconnected."""
 MAX_QUEUED_FRAMES = 64
 """Limit on the frames queued in each direction of a link. Further frames are not sent."""
 MAX_SHARED_FRAMES = 2_048
@@ -46,7 +52,7 @@ class _Reader:
         self._loop.add_reader(self._descriptor, self._drain)
         self._loop.call_soon(self._drain)
 
-    def send(self, *parts: bytes) -> None:
+    def send(self, *parts: bytes | memoryview) -> None:
         with contextlib.suppress(zmq.Again):  # the queue is full; the lane's protocol repeats lost frames
             for part in parts[:-1]:
                 self._socket.send(part, MORE)
@@ -70,10 +76,23 @@ class _Reader:
         self._socket.close(linger=0)
 
 
-def _link_socket(context: Context, kind: int, max_frame_bytes: int, max_queued_frames: int) -> Socket:
+def _split(frame: bytes) -> Sequence[bytes | memoryview]:
+    if len(frame) <= PART_BYTES:
+        return (frame,)
+    whole = memoryview(frame)
+    return [whole[start : start + PART_BYTES] for start in range(0, len(frame), PART_BYTES)]
+
+
+def _join(parts: list[zmq.Frame], max_frame_bytes: int, on_frame: Callable[[bytes], None]) -> None:
+    """Pass the frame that consists of `parts` to `on_frame`, unless it is too long."""
+    if len(frame := b"".join([part.buffer for part in parts])) <= max_frame_bytes:
+        on_frame(frame)
+
+
+def _link_socket(context: Context, kind: int, max_queued_frames: int) -> Socket:
     made = context.socket(kind)
     made.linger = 0
-    made.maxmsgsize = max_frame_bytes
+    made.maxmsgsize = PART_BYTES + FRAMING_BYTES
     made.sndhwm = made.rcvhwm = max_queued_frames
     made.handshake_ivl = HANDSHAKE_LIMIT_MS
     return made
@@ -138,13 +157,14 @@ class LaneListener:
         self, host: str, ports: Sequence[int], client_key: str, max_frame_bytes: int, on_frame: Callable[[bytes], None]
     ) -> None:
         self._client_key = z85.decode(client_key)
+        self._max_frame_bytes = max_frame_bytes
         self._on_frame = on_frame
         self._peer = b""
         self._context: Context = zmq.Context()
         # ZeroMQ admits every key while no ZAP handler is bound, so the handler comes first.
         handler = self._context.socket(zmq.REP)
         handler.bind(ZAP_ADDRESS)
-        router = _link_socket(self._context, zmq.ROUTER, max_frame_bytes, self._max_queued_frames)
+        router = _link_socket(self._context, zmq.ROUTER, self._max_queued_frames)
         public, router.curve_secretkey = zmq.curve_keypair()
         router.curve_server = True
         self.key = public.decode()
@@ -161,7 +181,7 @@ class LaneListener:
     def send(self, frame: bytes) -> None:
         """Send a frame over the connection that the client used last, if there is one."""
         if self._peer:
-            self._router.send(self._peer, frame)
+            self._router.send(self._peer, *_split(frame))
 
     def close(self) -> None:
         self._connections.close()
@@ -173,7 +193,7 @@ class LaneListener:
         if parts[0].bytes != self._peer:
             self._peer = parts[0].bytes
             self._connections.spare(int(parts[-1].get(_SOURCE)))
-        self._on_frame(parts[-1].bytes)
+        _join(parts[1:], self._max_frame_bytes, self._on_frame)
 
     def _authenticate(self, parts: list[zmq.Frame]) -> None:
         version, request_id, _domain, _address, _identity, *credentials = (part.bytes for part in parts)
@@ -198,7 +218,7 @@ class SharedLaneListener(LaneListener):
 
     def reply(self, peer: bytes, frame: bytes) -> None:
         """Send a frame over the connection `peer`, if it is still open."""
-        self._router.send(peer, frame)
+        self._router.send(peer, *_split(frame))
 
 
 def _bind(router: Socket, host: str, ports: Sequence[int]) -> int:
@@ -221,7 +241,7 @@ class LaneDialer:
     def __init__(self, max_frame_bytes: int, max_queued_frames: int = MAX_QUEUED_FRAMES) -> None:
         public, self._secret = zmq.curve_keypair()
         self.key = public.decode()
-        self._limits = (max_frame_bytes, max_queued_frames)
+        self._max_frame_bytes, self._max_queued_frames = max_frame_bytes, max_queued_frames
         self._context: Context | None = None
         self._links: dict[str, _Reader] = {}
 
@@ -232,7 +252,7 @@ class LaneDialer:
         try:
             self._context = self._context or zmq.Context()
             with contextlib.ExitStack() as on_error:
-                dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, *self._limits))
+                dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_queued_frames))
                 dealer.curve_serverkey = key.encode()
                 own = secret.encode() or self._secret
                 dealer.curve_publickey, dealer.curve_secretkey = zmq.curve_public(own), own
@@ -242,13 +262,13 @@ class LaneDialer:
                 on_error.pop_all()
         except zmq.ZMQError as error:
             return str(error)
-        self._links[name] = _Reader(dealer, lambda parts: on_frame(parts[-1].bytes))
+        self._links[name] = _Reader(dealer, lambda parts: _join(parts, self._max_frame_bytes, on_frame))
         return ""
 
     def send(self, name: str, frame: bytes) -> None:
         """Send a frame to a worker, if it has a link."""
         if link := self._links.get(name):
-            link.send(frame)
+            link.send(*_split(frame))
 
     def hang_up(self, name: str) -> None:
         """Close the link to a worker, if it has one."""

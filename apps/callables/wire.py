@@ -48,8 +48,9 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """The submitter's key directory. Agent hosts that provide a key use the same path."""
     inline_result_bytes: int = INLINE_RESULT_BYTES
     max_result_bytes: int = MAX_RESULT_BYTES
-    lane_key: str = ""
-    """The submitter's public key for the lane (Z85). If empty, the worker does not listen."""
+    lane_key: str = msgspec.field(default="", name="lane_key_2")
+    """The submitter's public key for the lane (Z85). If empty, the worker does not listen. Release 0.1.0 does not send
+    frames in parts; the encoded name differs from its, so that the two use tasks with each other."""
     lane_ports: tuple[int, int, int] = (0, 1, 1)
     """Start, stop and step of the range of ports to listen on. Port 0 is any free port."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import socket
 from contextlib import closing
 from functools import partial
@@ -11,7 +12,7 @@ import pytest
 import zmq
 
 from mesos_actor.transport import lane
-from mesos_actor.transport.lane import MAX_CONNECTIONS, LaneDialer, LaneListener
+from mesos_actor.transport.lane import MAX_CONNECTIONS, PART_BYTES, LaneDialer, LaneListener
 
 pytestmark = pytest.mark.zmq
 LIMIT_S = 120
@@ -69,6 +70,38 @@ def test_connections_without_a_key_are_limited(monkeypatch: pytest.MonkeyPatch) 
                 await writer.wait_closed()
 
     monkeypatch.setattr(lane, "HANDSHAKE_LIMIT_MS", 0)
+    asyncio.run(asyncio.wait_for(main(), LIMIT_S))
+
+
+def test_a_peer_without_a_key_cannot_begin_a_long_frame(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        with closing(LaneListener("127.0.0.1", [0], LaneDialer(1).key, 8 << 20, print)) as worker:
+            reader, writer = await asyncio.open_connection("127.0.0.1", int(worker.endpoint.rpartition(":")[2]))
+            greeting = b"\xff" + bytes(8) + b"\x7f\3\1" + b"CURVE".ljust(52, b"\0")  # ZeroMQ's RFC 23
+            writer.write(greeting + b"\6" + (2 * PART_BYTES).to_bytes(8))
+            await reader.read()  # until the worker closes the connection
+            writer.close()
+            await writer.wait_closed()
+
+    monkeypatch.setattr(lane, "HANDSHAKE_LIMIT_MS", 0)
+    asyncio.run(asyncio.wait_for(main(), LIMIT_S))
+
+
+def test_frames_within_the_limit_arrive_whole_in_both_directions() -> None:
+    async def main() -> None:
+        frames: asyncio.Queue[bytes] = asyncio.Queue()
+        longest = random.Random(1).randbytes(3 * PART_BYTES)
+        with (
+            closing(LaneDialer(len(longest))) as client,
+            closing(LaneListener("127.0.0.1", [0], client.key, len(longest), frames.put_nowait)) as worker,
+        ):
+            client.dial("w", worker.endpoint, worker.key, frames.put_nowait)
+            for send in (partial(client.send, "w"), worker.send):
+                send(longest + b"too long")
+                for size_bytes in (0, PART_BYTES, PART_BYTES + 1, len(longest)):
+                    send(longest[:size_bytes])
+                    assert await frames.get() == longest[:size_bytes]
+
     asyncio.run(asyncio.wait_for(main(), LIMIT_S))
 
 

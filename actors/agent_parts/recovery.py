@@ -149,7 +149,7 @@ class Recovery:
         self._asked += 1
         containers = self._workload.containers
         executors = tuple(name for name, entry in containers.items() if isinstance(entry, Executor))
-        sandboxes = tuple(_sandbox(name, entry) for name, entry in containers.items())
+        sandboxes = tuple(_sandbox(name, entry, self._workload) for name, entry in containers.items())
         ctx.send(CONTAINERIZER, RecoverContainers(tuple(containers), executors, sandboxes))
         ctx.set_timer(RECOVER_TIMER, REPEAT_US)
 
@@ -217,11 +217,13 @@ class Recovery:
             self._executors.on_exited(ctx, executor, _exited(fate))
 
 
-def _sandbox(container_id: ContainerId, entry: TaskRun | Executor) -> KnownSandbox:
+def _sandbox(container_id: ContainerId, entry: TaskRun | Executor, workload: Workload) -> KnownSandbox:
     command = entry.task.command if isinstance(entry, TaskRun) else entry.info.command
     resources = entry.task.resources if isinstance(entry, TaskRun) else entry.info.resources
     output = OutputLimit() if command is None else command.output
-    return KnownSandbox(container_id, entry.framework_id, output, resources)
+    framework = workload.frameworks.get(entry.framework_id)
+    team = "" if framework is None else workload.access.team_of(framework.info.principal, entry.role)
+    return KnownSandbox(container_id, entry.framework_id, output, resources, team)
 
 
 def _was_seen(stream: Stream) -> bool:

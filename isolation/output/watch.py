@@ -2,7 +2,7 @@
 
 `BoundedOutput` wraps any containerizer and learns about containers from the agent's requests. A check costs two system
 calls per container. The first runs one second after launch; the next when half a file could have filled at the observed
-rate, within ten seconds. Rotation (files.py) runs on separate threads.
+rate, within ten seconds. Rotation (files.py) runs on separate threads, which teams do not share.
 
 No checks run while the agent is down, although containers keep running; they resume immediately on restart. Between
 checks, output is limited only by the disk.
@@ -25,7 +25,7 @@ from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
+from mesos_actor.protocol.messages.containers import ForgetContainer, KnownSandbox, LaunchContainer, RecoverContainers
 from mesos_actor.protocol.messages.values import OutputLimit
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
@@ -40,16 +40,18 @@ LAST_LOOK_S = 10.0
 LOOKING_SHARE = 20
 """Checks use at most a twentieth of the time, however many containers there are."""
 THREADS = 2
+"""For each team; and for the checks together with the work of no team."""
 NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
 
 
 class _Watched:
     """A watched container. Details are computed at the first check, because most containers exit before it."""
 
-    __slots__ = ("asked", "ended_s", "limit", "looked_s", "pace", "sandbox", "sizes")
+    __slots__ = ("asked", "ended_s", "limit", "looked_s", "pace", "sandbox", "sizes", "team_name")
 
-    def __init__(self, asked: tuple[FrameworkId, OutputLimit, Resources], now_s: float) -> None:
+    def __init__(self, asked: tuple[FrameworkId, OutputLimit, Resources], team_name: str, now_s: float) -> None:
         self.asked = asked
+        self.team_name = team_name
         self.sandbox = ""
         self.limit: OutputLimit | None = None
         self.ended_s: float | None = None
@@ -93,19 +95,12 @@ class OutputWatch:
             self._timer.cancel()
         self._schedule.close()
 
-    def add(
-        self,
-        container_id: ContainerId,
-        framework_id: FrameworkId,
-        output: OutputLimit,
-        resources: Resources,
-        delay_s: float,
-    ) -> None:
+    def add(self, container: LaunchContainer | KnownSandbox, output: OutputLimit, delay_s: float) -> None:
         """Start watching the container's sandbox."""
-        if not self._closed and container_id not in self._watched:
-            now_s = self._schedule.now_s()
-            self._watched[container_id] = _Watched((framework_id, output, resources), now_s)
-            self._look_at(container_id, now_s + delay_s)
+        if not self._closed and container.container_id not in self._watched:
+            now_s, asked = self._schedule.now_s(), (container.framework_id, output, container.resources)
+            self._watched[container.container_id] = _Watched(asked, container.team_name, now_s)
+            self._look_at(container.container_id, now_s + delay_s)
 
     def _limit_of(self, watched: _Watched) -> OutputLimit:
         if watched.limit is None:
@@ -182,7 +177,7 @@ class OutputWatch:
             watched.sizes, watched.looked_s = NOTHING, now_s
             self._look_at(container_id, now_s + (LOOK_MOST_S if problem else _pause_s(limit.file_bytes, watched.pace)))
 
-        self._schedule.on_thread(work, then)
+        self._schedule.on_thread(work, then, watched.team_name)
 
     def _give_up(self, error: CannotCut) -> None:
         """Disable rotation for all containers, since their sandboxes share one file system."""
@@ -255,13 +250,12 @@ class BoundedOutput:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if principal == LOCAL:
             if isinstance(message, LaunchContainer):
-                output = message.command.output
-                self._watch.add(message.container_id, message.framework_id, output, message.resources, FIRST_LOOK_S)
+                self._watch.add(message, message.command.output, FIRST_LOOK_S)
             elif isinstance(message, ForgetContainer):
                 self._watch.end(message.container_id)
             elif isinstance(message, RecoverContainers):
                 for known in message.sandboxes:
-                    self._watch.add(known.container_id, known.framework_id, known.output, known.resources, 0)
+                    self._watch.add(known, known.output, 0)
         self._inner.on_message(sender, cause, principal, message)
 
     def close(self) -> None:

@@ -117,6 +117,7 @@ class KnownSandbox(Value, frozen=True):
     framework_id: FrameworkId
     output: OutputLimit = OutputLimit()
     resources: Resources = Resources()
+    team_name: str = ""
 
 
 class RecoverContainers(Message, frozen=True):

@@ -21,6 +21,7 @@ from mesos_actor.protocol.messages.containers import (
     ContainerStarted,
     ForgetContainer,
     KillContainer,
+    KnownSandbox,
     LaunchContainer,
     RecoverContainers,
 )
@@ -270,7 +271,7 @@ def test_output_past_its_bound_is_moved_while_the_task_runs_and_read_whole(bench
     bench.wait_for_file(sandbox / "stdout", "\n30000\n")
     watch = OutputWatch(bench.work_dir, OutputLimit(64 << 10, 9))
     bench.do(lambda: watch.start(bench.inbox))
-    bench.do(lambda: watch.add(name, FrameworkId("c1-0001"), OutputLimit(), Resources(), 0))
+    bench.do(lambda: watch.add(KnownSandbox(name, FrameworkId("c1-0001")), OutputLimit(), 0))
     bench.until(lambda: (sandbox / "stdout.1").exists(), f"it is moved: {bench.inbox.logged}")
     (sandbox / "go").touch()
     assert bench.expect(ContainerExited, name).exit_status == 0

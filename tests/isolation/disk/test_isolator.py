@@ -57,7 +57,7 @@ class PretendedSchedule:
         heapq.heappush(self._heap, (self.time_s + delay_s, self._number, timer, fn))
         return timer
 
-    def on_thread(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def on_thread(self, work: Callable[[], T], then: Callable[[T], None], queue: str = "") -> None:
         self.started_s.append(self.time_s)
         found = work()
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -158,6 +160,26 @@ def test_containers_of_a_former_life_are_looked_at_at_once(bench: Bench) -> None
     bench.schedule.advance(0.5)
 
     assert 128 * KIB <= bench.kept() <= 260 * KIB
+
+
+def test_a_teams_slow_rotations_do_not_delay_anothers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    teams = {f"{team}{number}": team for team in ("lab", "ads") for number in range(output_watch.THREADS)}
+    all_at_once = threading.Barrier(len(teams) + 1, timeout=60)
+
+    async def main() -> None:
+        port = BoundedOutput(inner := Inner(), OutputWatch(tmp_path, OutputLimit(64 * KIB, 3)))
+        port.start(inner)  # type: ignore[arg-type]
+        known = tuple(KnownSandbox(ContainerId(name), F, team_name=team) for name, team in teams.items())
+        port.on_message(AGENT, "", Principal("local"), RecoverContainers((), sandboxes=known))
+        await asyncio.to_thread(all_at_once.wait)
+        port.close()
+
+    files = Bench(tmp_path, OutputLimit())
+    for name in teams:
+        make_sandbox(files.path(name))
+        files.write(MIB, name)
+    monkeypatch.setattr(output_watch, "_rotated", lambda *_: str(all_at_once.wait()))
+    asyncio.run(main())
 
 
 def test_strangers_change_nothing(bench: Bench) -> None:

@@ -30,7 +30,7 @@ from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, SetRoleWeight
-from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile
+from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile, RecoverContainers
 from mesos_actor.protocol.messages.events import MAX_EVENTS
 from mesos_actor.protocol.messages.exec_sessions import SignalContainer, StartExec
 from mesos_actor.protocol.messages.hosts import CordonAgent
@@ -426,6 +426,13 @@ def test_a_team_gets_half_of_an_agents_tasks_a_disk_limit_and_no_port_of_others(
     assert {one.resources.disk_bytes() >> 20 for one in launches} == {1_024}
     assert {one.closed_ports[-1] for one in launches} == {(31_000, 31_009)}
     assert len({queue_of(one) for one in launches}) == 2
+
+    with patch.object(Context, "send", autospec=True, side_effect=Context.send) as send:
+        sim.agents[0].crash()
+        sim.agents[0].start()
+        sim.run(1)
+    asked = next(call.args[2] for call in send.call_args_list if isinstance(call.args[2], RecoverContainers))
+    assert Counter(one.team_name for one in asked.sandboxes) == {"lab": 3, "web": 1}
 
 
 def test_only_an_operator_shrinks_a_teams_volume() -> None:

@@ -41,7 +41,7 @@ class _PacedConnection(HttpConnection):
         if holders is None or b"\nauthorization:" in data.partition(b"\r\n\r\n")[0].lower():
             super().data_received(data)
         else:
-            self.transport.pause_reading()
+            self.hold("search")
             self._search(holders, data, MAX_SEARCHES if NATIVE_REGISTRATION in data.partition(b"\r\n")[0] else 1)
 
     def _search(self, holders: SocketHolders, data: bytes, searches: int) -> None:
@@ -52,7 +52,7 @@ class _PacedConnection(HttpConnection):
         if searches and self not in holders.found:
             self._loop.call_later(SEARCH_PAUSE_S, self._search, holders, data, searches)
         elif not self.transport.is_closing():
-            self.transport.resume_reading()
+            self.release("search")
             self.data_received(data)
 
     def pause_writing(self) -> None:
@@ -120,7 +120,7 @@ class AgentServer(HttpServer):
             super().dispatch(exchange, connection, request)
 
     def _connection(self) -> HttpConnection:
-        connection = _PacedConnection(self, self._today, self._queue)
+        connection = _PacedConnection(self, self._today, self._turns, self._queue)
         connection.holders = self._holders
         return connection
 
@@ -142,13 +142,13 @@ class AgentServer(HttpServer):
             connection.on_drained = functools.partial(self._outlet.send, sender, HttpDrained(message.exchange))
             connection.report_drain()
         elif isinstance(message, ResumeBody):
-            connection.transport.resume_reading()
+            connection.release("body")
         else:
             connection.close()
 
     def body(self, exchange: int, data: bytes, last: bool) -> None:
         if exchange in self._connections:
-            self._connections[exchange].transport.pause_reading()
+            self._connections[exchange].hold("body")
             super().body(exchange, data, last)
 
     def disconnect_clients(self) -> None:

@@ -20,6 +20,7 @@ from urllib.parse import unquote
 import httptools
 
 from mesos_actor.apps.gateway.fair_queue import FairQueue
+from mesos_actor.apps.gateway.paced_input import InputTurns, PacedInput
 from mesos_actor.protocol.ids import Principal
 
 MAX_HEADER_BYTES = 64 << 10
@@ -109,7 +110,7 @@ class Owner(Protocol):
         """Handle the client's disconnection during an exchange."""
 
 
-class HttpConnection(asyncio.Protocol):
+class HttpConnection(PacedInput):
     """The server side of one connection. `date()` returns the value of the Date header.
 
     With a `queue`, every request waits there once it is complete. No request body is streamed then, unless
@@ -118,14 +119,14 @@ class HttpConnection(asyncio.Protocol):
 
     streams_past_queue = False
 
-    def __init__(self, owner: Owner, date: Callable[[], str], queue: FairQueue | None = None) -> None:
+    def __init__(self, owner: Owner, date: Callable[[], str], turns: InputTurns, queue: FairQueue | None) -> None:
+        super().__init__(turns)
         self._queue = queue
         self._input_ended = False
         self._owner = owner
         self._date = date
         self._parser: Any = httptools.HttpRequestParser(self)
         self._loop = asyncio.get_running_loop()
-        self.transport: asyncio.Transport = cast(asyncio.Transport, None)
         self.here = ""
         self.peer: tuple[str, int] = ("", 0)
         self._reading: Request | None = None
@@ -135,7 +136,6 @@ class HttpConnection(asyncio.Protocol):
         """Whether a streamed response is in progress."""
         self._waiting: deque[Request] = deque()
         self._deadline: asyncio.TimerHandle | None = None
-        self._paused = False
         self._waiting_bytes = 0
         self._snapshot_bytes = 0
         """Size of the first write of a streamed response."""
@@ -143,7 +143,7 @@ class HttpConnection(asyncio.Protocol):
     @property
     def buffered_bytes(self) -> int:
         """Memory held by unanswered requests and unread responses."""
-        reading = 0 if self._reading is None else self._reading.size_bytes
+        reading = len(self.unparsed) + (0 if self._reading is None else self._reading.size_bytes)
         return reading + self._waiting_bytes + self.transport.get_write_buffer_size()
 
     # -- asyncio ----------------------------------------------------------------------------------------------------
@@ -174,18 +174,31 @@ class HttpConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._streams and self._current is not None and not self._current.more:
             self.close()  # a second request on a stream's connection ends the stream (Mesos)
-            return
+        else:
+            super().data_received(data)
+
+    def parse(self, data: bytearray) -> None:
         self._read_bytes += len(data)
         try:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade):
             self.close()
             return
+        if self.unparsed:
+            return
+        if self._reading is not None and self._reading.more:
+            self._pass_body(self._reading)
         if self._reading is not None and self._read_bytes > MAX_HEADER_BYTES:
             self.close()  # the parser buffers an incomplete header or trailer without limit
         if self._reading is not None and not self._reading.more and self._deadline is None:
             self._deadline = self._loop.call_later(REQUEST_TIMEOUT_S, self.close)
         self._owner.grown(self)
+
+    def _pass_body(self, request: Request) -> None:
+        """Pass on what one read has brought of a streamed body, as one part however many chunks it had."""
+        if request.body and request.principal:
+            self._owner.body(request.exchange, bytes(request.body), last=False)
+            request.body.clear()
 
     # -- httptools --------------------------------------------------------------------------------------------------
 
@@ -237,9 +250,6 @@ class HttpConnection(asyncio.Protocol):
         if not request.principal:
             request.body += body[: request.stranger_body_bytes - len(request.body)]
             return
-        if request.more:
-            self._owner.body(request.exchange, body, last=False)
-            return
         request.body += body
         if len(request.body) > MAX_BODY_BYTES:
             self._refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
@@ -250,6 +260,7 @@ class HttpConnection(asyncio.Protocol):
         if request is None:
             return
         if request.more:
+            self._pass_body(request)
             self._owner.body(request.exchange, b"", last=True)
             return
         self._waiting.append(request)
@@ -257,9 +268,8 @@ class HttpConnection(asyncio.Protocol):
         if self._current is None and len(self._waiting) == 1:
             self._enqueue()
             return
-        if len(self._waiting) >= MAX_WAITING and not self._paused:
-            self._paused = True
-            self.transport.pause_reading()
+        if len(self._waiting) >= MAX_WAITING:
+            self.hold("pipeline")
         self._owner.grown(self)
 
     # -- answers ----------------------------------------------------------------------------------------------------
@@ -273,9 +283,8 @@ class HttpConnection(asyncio.Protocol):
     def _take_next(self) -> None:
         request = self._waiting.popleft()
         self._waiting_bytes -= request.size_bytes
-        if self._paused and len(self._waiting) < MAX_WAITING // 2:
-            self._paused = False
-            self.transport.resume_reading()
+        if len(self._waiting) < MAX_WAITING // 2:
+            self.release("pipeline")
         if request.principal and request.headers.get("content-encoding") == "gzip" and not _unpack(request):
             self._refuse(HTTPStatus.BAD_REQUEST)
         else:
@@ -379,6 +388,7 @@ class HttpConnection(asyncio.Protocol):
         if self._waiting and self._queue is not None:
             self._queue.discard(self._take_next)
         self._waiting.clear()
+        self.unparsed.clear()
         self._reading, self._waiting_bytes = None, 0
         if current is not None and current.exchange:
             self._owner.gone(current.exchange)

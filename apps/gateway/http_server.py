@@ -14,6 +14,7 @@ from typing import Any
 from mesos_actor.apps.gateway.accounts import Accounts
 from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
+from mesos_actor.apps.gateway.paced_input import InputTurns
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal, local
 from mesos_actor.protocol.messages.access import PauseTeam
@@ -52,6 +53,7 @@ class HttpServer:
         self._exchanges = itertools.count(1)
         self._connections: dict[int, HttpConnection] = {}
         self._accounts = Accounts(self._count_closed)
+        self._turns = InputTurns(lambda connection: self._accounts.principals.get(connection, ""))
         #: The headers of each connection's latest authenticated request.
         self._credentials: dict[HttpConnection, Mapping[str, str]] = {}
         #: The latest Authorization header of each connection with its principal, valid until the next review.
@@ -146,7 +148,7 @@ class HttpServer:
     # -- connections --------------------------------------------------------------------------------------------------
 
     def _connection(self) -> HttpConnection:
-        return HttpConnection(self, self._today, self._queue)
+        return HttpConnection(self, self._today, self._turns, self._queue)
 
     def _today(self) -> str:
         second = self._outlet.now_us() // 1_000_000

@@ -15,6 +15,7 @@ import pytest
 from mesos_actor.apps.gateway import socket_holders
 from mesos_actor.apps.gateway.agent_server import AgentServer
 from mesos_actor.apps.gateway.http_connection import HttpConnection
+from mesos_actor.apps.gateway.paced_input import InputTurns
 from mesos_actor.apps.gateway.socket_holders import Endpoints, SocketHolders, holders_of
 from mesos_actor.protocol.ids import ContainerId, Principal
 from tests.cluster.real_cluster import LIMIT_S
@@ -46,7 +47,7 @@ def test_connections_that_arrive_during_a_search_share_the_next_one(monkeypatch:
         holders, done = SocketHolders(lambda: {ContainerId("e"): os.getpid()}), asyncio.Event()
         server = AgentServer("", 0, lambda *_: Principal(""), holders)
         for port in range(101):
-            connection = HttpConnection(server, str)
+            connection = HttpConnection(server, str, InputTurns(str), None)
             connection.peer, connection.here = ("127.0.0.1", port), "127.0.0.1:1"
             holders.search(connection, done.set if port else lambda: None)
             if port % 2:

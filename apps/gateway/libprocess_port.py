@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import struct
 from collections.abc import Mapping
 
 from mesos_actor.protocol.ids import Address, Principal, local
@@ -23,6 +24,7 @@ MAX_TOTAL_BYTES = 80 << 20
 """Limit on the unsent bytes of all peers. Above it, those that have been behind longest are disconnected."""
 MAX_CLOSING = 256
 """Limit on connections that are sending their final messages; the oldest is aborted."""
+_NO_LINGER = struct.pack("ii", 1, 0)
 ACCEPTS: Mapping[type[Message], Sender] = {PeerMessage: Sender.PORT, ClosePeer: Sender.PORT}
 
 
@@ -34,7 +36,7 @@ class Peer(asyncio.Protocol):
         self._name = name
         self._waiting = bytearray()
         self._transport: asyncio.Transport | None = None
-        self._finished = False
+        self._finished = self._reset = False
         self._dialling = asyncio.get_running_loop().create_task(self._dial())
 
     async def _dial(self) -> None:
@@ -52,7 +54,7 @@ class Peer(asyncio.Protocol):
         self._waiting.clear()
         transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         if self._finished:
-            self.finish()
+            self.finish(self._reset)
 
     def data_received(self, data: bytes) -> None:
         """Discard the responses, which are always 202."""
@@ -72,10 +74,12 @@ class Peer(asyncio.Protocol):
         if self.unsent_bytes > MAX_WAITING_BYTES:
             self.close()
 
-    def finish(self) -> None:
-        """Close the connection once everything is sent."""
-        self._finished = True
+    def finish(self, reset: bool) -> None:
+        """Close the connection once everything is sent; see `ClosePeer`."""
+        self._finished, self._reset = True, reset
         if self._transport is not None:
+            if reset:
+                self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
             self._transport.close()
 
     def close(self) -> None:
@@ -111,7 +115,7 @@ class LibprocessPort:
         elif isinstance(message, ClosePeer) and message.peer in self._peers:
             peer = self._peers.pop(message.peer)
             self._closing[peer] = None
-            peer.finish()
+            peer.finish(message.reset)
             if len(self._closing) > MAX_CLOSING:
                 next(iter(self._closing)).close()
 

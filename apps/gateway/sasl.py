@@ -42,7 +42,8 @@ MAX_MESSAGE_BYTES = 1 << 10
 MAX_DRIVERS = 64
 """Limit on the drivers of one connection. The one that has been silent longest is disconnected."""
 MAX_ATTEMPTS = 100
-"""Attempts from one IP address between two reviews (REVIEW_S). Each makes the gateway connect to the driver."""
+"""Attempts from one IP address between two reviews (REVIEW_S). Each makes the gateway connect to the driver. Above it,
+each connection still has one, because other teams' tasks share a driver's address and can claim its name."""
 PEER = re.compile(r"crammd5[-_]authenticatee\([0-9]{1,10}\)@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})")
 
 
@@ -67,9 +68,12 @@ class SaslServer(HttpServer):
         #: Refusals since the last review, by text. A driver discards responses, so only the log can show them.
         self._refusals: Counter[str] = Counter()
         self._attempts: Counter[str] = Counter()
+        #: The open connections that have made an attempt since the last review.
+        self._attempted: set[HttpConnection] = set()
 
     def _review(self) -> None:
         self._attempts.clear()
+        self._attempted.clear()
         while self._refusals:
             text, count = self._refusals.popitem()
             self._outlet.log("sasl_refused", "warning", text=text, count=count)
@@ -89,6 +93,7 @@ class SaslServer(HttpServer):
     def closed(self, connection: HttpConnection) -> None:
         super().closed(connection)
         self._proved.pop(connection, None)
+        self._attempted.discard(connection)
         self._finish(connection)
         self._disconnect_drivers(connection)
 
@@ -130,8 +135,9 @@ class SaslServer(HttpServer):
         if kind == "mesos.internal.AuthenticateMessage":
             self._finish(connection)
             self._attempts[connection.peer[0]] += 1
-            if self._attempts[connection.peer[0]] > MAX_ATTEMPTS:
+            if self._attempts[connection.peer[0]] > MAX_ATTEMPTS and connection in self._attempted:
                 raise CallError(403, "Too many SASL attempts came from this address; retry in a few seconds")
+            self._attempted.add(connection)
             self._pending[connection] = _Exchange(self._peer_of(connection, request))
             self._post(connection, "Mechanisms", {"mechanisms": [MECHANISM]})
         elif pending is None:
@@ -149,7 +155,7 @@ class SaslServer(HttpServer):
                     self._disconnect_drivers(connection)  # the earlier secret is no longer reviewed
                 self._proved[connection] = proof
             self._post(connection, "Completed")
-            self._finish(connection)
+            self._finish(connection, has_succeeded=True)
         else:
             raise CallError(403, "The SASL messages are out of order")
 
@@ -178,6 +184,8 @@ class SaslServer(HttpServer):
             data = b"" if body is None else write_protobuf(name, body)
             self._outlet.send(LIBPROCESS, PeerMessage(peer, f"master@{connection.here}", name, data))
 
-    def _finish(self, connection: HttpConnection) -> None:
+    def _finish(self, connection: HttpConnection, has_succeeded: bool = False) -> None:
         if connection in self._pending:
-            self._outlet.send(LIBPROCESS, ClosePeer(self._pending.pop(connection).peer))
+            # Otherwise a flood of attempts would use up this host's ephemeral ports.
+            reset = not has_succeeded and self._attempts[connection.peer[0]] > MAX_ATTEMPTS
+            self._outlet.send(LIBPROCESS, ClosePeer(self._pending.pop(connection).peer, reset))

@@ -90,6 +90,8 @@ class ClosePeer(Message, frozen=True):
     """Close the connection to a libprocess peer once its messages are sent. No PeerGone follows."""
 
     peer: str
+    reset: bool = False
+    """Leave no local port in TIME_WAIT. Messages that the network loses are then not repeated."""
 
 
 class PeerGone(Message, frozen=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 
 import pytest
@@ -76,17 +77,19 @@ def test_a_peer_that_cannot_be_reached_is_gone() -> None:
     assert asyncio.run(asyncio.wait_for(main(), 10)) == PeerGone("driver@127.0.0.1:1")
 
 
-def test_a_closed_peer_gets_its_last_message_and_is_not_reported() -> None:
+@pytest.mark.parametrize("reset", [False, True])
+def test_a_closed_peer_gets_its_last_message_and_is_not_reported(reset: bool) -> None:
     async def main() -> None:
         accepted: asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = asyncio.Queue()
         async with await asyncio.start_server(lambda r, w: accepted.put_nowait((r, w)), "127.0.0.1", 0) as server:
             port, outlet = LibprocessPort(), Outlet()
             port.start(outlet)
             to = f"driver@127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            for message in (PeerMessage(to, "master@127.0.0.1:5050", "Error", b"last"), ClosePeer(to)):
+            for message in (PeerMessage(to, "master@127.0.0.1:5050", "Error", b"last"), ClosePeer(to, reset)):
                 port.on_message(local("gateway"), "", Principal("local"), message)
             reader, writer = await accepted.get()
-            assert b"last" in await reader.read()
+            with pytest.raises(ConnectionResetError) if reset else contextlib.nullcontext():
+                assert b"last" in await reader.read()
             writer.close()
             assert outlet.said.empty()
 

@@ -34,8 +34,9 @@ FRAMES_A_TURN = 16
 HANDSHAKE_LIMIT_MS = 5_000
 HEARTBEAT_MS = 30_000
 """Interval of the TCP probes that close a client's dead connections."""
-MAX_CONNECTIONS = 32
-"""Limit on a worker's connections besides the one that its client uses. Above it, the oldest is closed."""
+MAX_CONNECTIONS = 128
+"""Limit on a worker's connections besides the one that its client uses. Above it, the oldest is closed. With fewer, a
+flood closes the client's before it has shown its key. Each can take about 100 KiB."""
 MAX_CLIENT_CONNECTIONS = 512
 """Limit on the connections that a `SharedLaneListener` exempts: those that have sent a frame last."""
 _SOURCE = int(zmq.SRCFD)

@@ -117,12 +117,12 @@ def test_ports_in_use_are_skipped() -> None:
         asyncio.run(main(taken.getsockname()[1]))
 
 
-def test_a_shared_listener_answers_each_of_more_clients_than_it_admits_strangers() -> None:
+def test_a_shared_listener_answers_more_clients_than_it_admits_strangers(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         public, secret = (key.decode() for key in zmq.curve_keypair())
         requests: asyncio.Queue[tuple[bytes, bytes]] = asyncio.Queue()
         replies: asyncio.Queue[tuple[str, bytes]] = asyncio.Queue()
-        names = [f"client-{number}" for number in range(MAX_CONNECTIONS + 3)]
+        names = [f"client-{number}" for number in range(lane.MAX_CONNECTIONS + 3)]
         listener = lane.SharedLaneListener("127.0.0.1", [0], public, 1_000, lambda *one: requests.put_nowait(one))
         with closing(LaneDialer(1_000)) as client, closing(listener) as worker:
             received = []
@@ -137,4 +137,5 @@ def test_a_shared_listener_answers_each_of_more_clients_than_it_admits_strangers
             answered = {await asyncio.wait_for(replies.get(), LIMIT_S) for _ in names}
             assert answered == {(name, name.encode()) for name in names}
 
+    monkeypatch.setattr(lane, "MAX_CONNECTIONS", 32)
     asyncio.run(main())

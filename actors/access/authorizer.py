@@ -15,7 +15,7 @@ from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.protocol.audit import MAX_ITEMS, order_text
 from mesos_actor.protocol.ids import Address, node_of
 from mesos_actor.protocol.messages.access import ChangeAccess
-from mesos_actor.protocol.messages.agents import RegisterAgent
+from mesos_actor.protocol.messages.agents import RegisterAgent, RegistrationPart
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, OnBehalf
 from mesos_actor.protocol.messages.jobs import SubmitJob
@@ -99,9 +99,10 @@ class Authorizer:
         finally:
             ctx.principal = own
 
-    def host(self, ctx: Context, sender: Address, message: RegisterAgent) -> Address | None:
+    def host(self, ctx: Context, sender: Address, message: RegisterAgent | RegistrationPart) -> Address | None:
         """The guard of `Sender.HOST`. The transport has checked that an agent's key is for the sender's host."""
-        if ctx.principal.startswith(AGENT_PRINCIPAL) and sender == message.info.address == f"{node_of(sender)}/agent":
+        named = message.info.address if isinstance(message, RegisterAgent) else sender
+        if ctx.principal.startswith(AGENT_PRINCIPAL) and sender == named == f"{node_of(sender)}/agent":
             return sender
         return self.replies.key_holder(ctx, sender, message)
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+import msgspec
+
 from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.base import Record
@@ -85,5 +87,5 @@ class EndedTasks:
                 return tuple(page), last
             (_, task), last = self._tasks[known], known
             page.append(task)
-            size_bytes += sum(len(text) for _, _, _, text in task.history) + sum(map(len, task.labels.values()))
+            size_bytes += len(msgspec.msgpack.encode(task))
         return tuple(page), 0

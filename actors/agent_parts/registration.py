@@ -12,12 +12,21 @@ import msgspec
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
 from mesos_actor.actors.composition import timer
+from mesos_actor.actors.framework_parts.message_sizes import MAX_ORDER_BYTES
 from mesos_actor.actors.leader_search import LeaderSearch
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import Address, AgentId, Node, Term, node_of
 from mesos_actor.protocol.location import known
-from mesos_actor.protocol.messages.agents import Ping, Pong, RegisterAgent, Registered, RunTasks
+from mesos_actor.protocol.messages.agents import (
+    Ping,
+    Pong,
+    RegisterAgent,
+    Registered,
+    RegistrationPart,
+    RegistrationPartReceived,
+    RunTasks,
+)
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.records import AgentIdentityRecord
 from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
@@ -34,6 +43,8 @@ MAX_HELD_TASKS = 1_000
 """Limit on tasks whose launch waits for a pending registration; further ones are refused."""
 US_PER_TASK = 100
 """Time allowed for the master to process each reported task before the registration is retried."""
+PART_BYTES = 1 << 20
+"""The size of a RegistrationPart. Only one is in flight, so that a registration of any size fits the link's queue."""
 RECOVERY_PATIENCE = 8
 """The timeout of a registration grows by this multiple of `Ping.recovery_ms`. A retry invalidates the reply to the
 previous attempt, so early retries multiply the work of a leader that is already behind."""
@@ -75,6 +86,9 @@ class Registration:
         self._is_patient = False
         #: (sender, order) of launches that wait for the registration reply
         self._held: list[tuple[Address, RunTasks]] = []
+        #: The latest RegisterAgent, encoded, while it is sent in parts; and how much of it has been sent.
+        self._encoded = b""
+        self._sent_bytes = 0
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self._backoff_us = _backoff_of(settings)
@@ -177,9 +191,33 @@ class Registration:
             self._attempt = attempt
         described = self._describe(ctx, self)
         self._backoff_us.wait = max(self._backoff_us.wait, US_PER_TASK * len(described.tasks))
-        ctx.send(self._search.current, msgspec.structs.replace(described, attempt=self._attempt, term=self.term))
+        request = msgspec.structs.replace(described, attempt=self._attempt, term=self.term)
+        self._encoded, self._sent_bytes = msgspec.msgpack.encode(request), 0
+        if len(self._encoded) > MAX_ORDER_BYTES:
+            self._send_part(ctx)
+        else:
+            self._encoded = b""
+            ctx.send(self._search.current, request)
         longest_us = self._backoff_us.next()
         ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(longest_us // 2, longest_us + 1) + self._patience_us())
+
+    def _send_part(self, ctx: Context) -> None:
+        offset_bytes = self._sent_bytes
+        self._sent_bytes += PART_BYTES
+        data, is_last = self._encoded[offset_bytes : self._sent_bytes], self._sent_bytes >= len(self._encoded)
+        ctx.send(self._search.current, RegistrationPart(self._attempt, offset_bytes, data, is_last))
+        if is_last:
+            self._encoded = b""
+
+    @handles(RegistrationPartReceived, sender=Sender.MASTER)
+    def on_part_received(self, ctx: Context, _sender: Address, message: RegistrationPartReceived) -> None:
+        """Send the next part, and start the timeout again. A repeated or stale reply is ignored."""
+        if self._asked and self._encoded and (message.attempt, message.size_bytes) == (self._attempt, self._sent_bytes):
+            self._send_part(ctx)
+            self._wait_longer(ctx)
+
+    def _wait_longer(self, ctx: Context) -> None:
+        ctx.set_timer(REGISTER_TIMER, self._backoff_us.wait + self._patience_us())
 
     def _patience_us(self) -> int:
         """Return the additional time for a reply in a large cluster."""
@@ -205,8 +243,7 @@ class Registration:
         if message.attempt != self._attempt:
             ctx.log("registered_late", sender=sender, term=message.term)
             if self._asked and sender == self._search.current:
-                # The master is slow, and the last attempt is in flight.
-                ctx.set_timer(REGISTER_TIMER, self._backoff_us.wait + self._patience_us())
+                self._wait_longer(ctx)  # the master is slow, and the last attempt is in flight
             return False
         mine = self.identity
         if mine.agent_id and (mine.agent_id, mine.cluster_id) != (message.agent_id, message.cluster_id):

@@ -25,6 +25,7 @@ from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.membership.drains import Drains
 from mesos_actor.actors.master_parts.membership.history import History
 from mesos_actor.actors.master_parts.membership.hosts import Hosts
+from mesos_actor.actors.master_parts.membership.registration_parts import RegistrationParts
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.operators import Operators
 from mesos_actor.actors.master_parts.portions import PortionedWork
@@ -70,6 +71,7 @@ PARTS = (
     AgentFailures,
     History,
     Agents,
+    RegistrationParts,
     Operators,
     Watchers,
     TermMetrics,
@@ -129,6 +131,7 @@ class LeaderTerm:
             self.history,
             self.operations,
         )
+        self.registration_parts = RegistrationParts(self.agents, self.authorizer, replies)
         self.operators = Operators(tables, self.registry, self.sessions, self.offers, self.failures)
         self.watchers = Watchers(tables, self.operators)
         self.removals = FrameworkRemovals(
@@ -196,6 +199,7 @@ class LeaderTerm:
         """Disconnect all peers in the process `node`."""
         self.registry.pending.forget_node(node)
         self.portions.link_lost(node)
+        self.registration_parts.link_lost(node)
         self.failures.agents_away(ctx, node)
         self.frameworks.frameworks_away(ctx, node)
         self._tell_watchers(ctx)

@@ -15,7 +15,7 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.bounds import All, Few, Id, Many, Text
+from mesos_actor.protocol.messages.bounds import All, Data, Few, Id, Many, Text
 from mesos_actor.protocol.messages.history import LaunchOrigin
 from mesos_actor.protocol.messages.operations import ResourceState
 from mesos_actor.protocol.messages.secrets import SecretValue
@@ -52,6 +52,17 @@ class RegisterAgent(Message, frozen=True):
     """As in Pong. -1: unknown, for example after the agent's restart."""
     resource_state: ResourceState | None = None
     """None: no operation has changed `info.resources`."""
+
+
+class RegistrationPart(Message, frozen=True):
+    """A part of an encoded RegisterAgent that exceeds the size of a message. The leader answers the last part as it
+    answers RegisterAgent, and each other one with RegistrationPartReceived."""
+
+    attempt: int
+    """As in RegisterAgent."""
+    offset_bytes: int
+    data: Data
+    is_last: bool = False
 
 
 class RecalledTasks(Message, frozen=True):
@@ -115,6 +126,14 @@ class Registered(Message, frozen=True):
     """The access table, if it is enforced."""
     keeps_history: bool = False
     """Whether the agent should record its tasks for the history; see ReportHistory."""
+
+
+class RegistrationPartReceived(Message, frozen=True):
+    """Asks for the next RegistrationPart."""
+
+    attempt: int
+    size_bytes: int
+    """How much of the registration the leader has."""
 
 
 class UpdateAccess(Message, frozen=True):

@@ -48,6 +48,8 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason
 from mesos_actor.protocol.validation import rules as validation
 
+MAX_MISSING_TASKS = 10_000
+"""The missing tasks that one reply names, so that it fits a message. For more, the agent must register again."""
 _NOT_KNOWN = (
     "Agent {} is not known here with this work directory: it left, was forgotten, or the directory is a copy; start it"
     " with an empty work directory to join as a new agent"
@@ -294,7 +296,8 @@ class Agents:
         entry.challenge = None
         self.liveness.watch(entry.agent_id)
         ping_timeout_ms = self.settings.ping_interval_ms * self.settings.max_missed_pings
-        missing, launched = tuple(joined.missing), tuple(joined.launched)
+        missing = tuple(joined.missing[:MAX_MISSING_TASKS])
+        launched = tuple(filter(set(missing).__contains__, joined.launched))
         ctx.send(
             sender,
             Registered(
@@ -309,6 +312,8 @@ class Agents:
                 self.term.keeps_history,
             ),
         )
+        if len(missing) < len(joined.missing):
+            ctx.send(sender, Ping(self.term.number, connected=False))
         entry.access_digest = self.cluster.access.digest
         for framework_id in joined.named:
             if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):

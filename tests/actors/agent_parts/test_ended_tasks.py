@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from mesos_actor.actors.agent_parts import ended_tasks
 from mesos_actor.actors.agent_parts.ended_tasks import EndedTasks
@@ -11,6 +13,8 @@ from mesos_actor.protocol.ids import ContainerId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.messages.values import TaskReport
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
+
+LONG = "x" * ended_tasks.PORTION_BYTES
 
 
 def ended(number: int, text: str = "") -> TaskReport:
@@ -59,11 +63,12 @@ def test_the_newest_are_known_after_any_restart(steps: list[tuple[str, int]]) ->
         expected = known
 
 
-def test_they_are_told_in_portions_of_a_bounded_size() -> None:
+@pytest.mark.parametrize("large", [ended(250, LONG), replace(ended(250), labels={LONG: ""})], ids=["history", "key"])
+def test_they_are_told_in_portions_of_a_bounded_size(large: TaskReport) -> None:
     tasks = EndedTasks(1_000)
     for number in range(250):
         tasks.add("k", ended(number))
-    tasks.add("k", ended(250, "x" * ended_tasks.PORTION_BYTES))
+    tasks.add("k", large)
 
     sizes, told, before = list[int](), list[TaskReport](), 0
     while not sizes or before:

@@ -176,7 +176,8 @@ def test_all_are_killed_and_everything_is_there_again(masters: Masters, tmp_path
 def test_a_rolling_restart_while_tasks_are_launched(masters: Masters, tmp_path: Path) -> None:
     masters.start_agent()
     instances = 400
-    line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran; sleep 0.1"
+    held = f"until [ $MESOS_ACTOR_INDEX -lt 300 -o -e {tmp_path}/restarted ]; do sleep 0.1; done"  # on a slow host
+    line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran; sleep 0.1; {held}"
     run = masters.spawn("run", "--cpus", "0.2", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
     until(lambda: (tmp_path / "ran").exists(), "some have run")
     during = []
@@ -185,6 +186,7 @@ def test_a_rolling_restart_while_tasks_are_launched(masters: Masters, tmp_path: 
         assert masters.processes[n].ended().status == 0
         masters.start_one(n)
         during.append(run.is_alive())
+        (tmp_path / "restarted").touch()
     ended = run.ended(60)
 
     assert ended.status == 0, ended

@@ -242,14 +242,20 @@ def test_state_survives_between_runs_until_it_is_torn_down(serve: Serve, tmp_pat
             self.persist("runs", str(runs).encode())
             self.stop(failover=runs < 3)
 
-    master = SmallMaster()
+    class Slow(SmallMaster):
+        @handles(Subscribe)
+        def on_subscribe(self, ctx: Context, sender: Address, message: Subscribe) -> None:
+            if len(self.got(Subscribe)) > 1:  # the first is repeated, as any may be on a busy host
+                super().on_subscribe(ctx, sender, message)
+
+    master = Slow()
     node = serve(master).node
 
     kept = [run(Counting(), masters=[node], state_dir=tmp_path).kept["runs"] for _ in range(3)]
 
     assert kept == [b"1", b"2", b"3"]
-    subscribed = [one for one in master.got(Subscribe) if one.attempt == 1]  # a slow answer causes further attempts
-    assert [message.framework_id for message in subscribed] == ["", FRAMEWORK, FRAMEWORK]
+    subscribed = master.got(Subscribe)
+    assert {(one.incarnation, one.framework_id) for one in subscribed} == {(1, ""), (2, FRAMEWORK), (3, FRAMEWORK)}
     assert len({message.operation_id for message in subscribed}) == 1
     assert (master.hears(Unsubscribe, 2), master.hears(Teardown)) == (2, 1)
 

@@ -260,15 +260,14 @@ def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(world: ZmqWorld, k
         assert dialled is not None
         world.loop.remove_reader(dialled._descriptor)
     answer = FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), b"x" * 1_000_000)
-    for _ in range(30):
+    for count in range(1, 31):
         for found in master.delivered:
             master.send(found.sender, answer)
-        world.settle()
+        world.run_until(lambda count=count: len(reader.delivered) == count)  # type: ignore[misc]
     world.run_until(lambda: len(master.lost) == 2)
 
     assert {client.node for client in silent} == set(master.lost)
     assert master.transport.counters["link_ended"] == 2
-    world.run_until(lambda: len(reader.delivered) == 30)
 
 
 def test_a_connection_that_we_made_is_held_back_and_nothing_of_it_is_lost(world: ZmqWorld, keys: Keys) -> None:

@@ -53,6 +53,7 @@ from mesos_actor.runtime import registry_client
 from mesos_actor.runtime.client import Client
 
 NAMES = ("h1:5050", "h2:5050", "h3:5050")
+BRIEFLY = ("--timeout", "0.2")
 ANN = Principal("ann")
 RECORDS: tuple[AnyClusterRecord, ...] = (
     ClusterRecord(ClusterId("c"), 1, 2, "k"),
@@ -162,7 +163,7 @@ class FakeClient(Client):
     """A client without a network: an answer comes at once, or none at all."""
 
     def __init__(self, replicas: Replicas, masters: str, timeout_s: float) -> None:
-        super().__init__([address_of(name) for name in (masters or NAMES[0]).split(",")], None, min(timeout_s, 0.2))
+        super().__init__([address_of(name) for name in (masters or NAMES[0]).split(",")], None, timeout_s)
         self.replicas = replicas
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
@@ -311,7 +312,7 @@ def test_masters_that_wait_say_for_whom(cli: Cli, replicas: Replicas) -> None:
 def test_nobody_answers(cli: Cli, replicas: Replicas) -> None:
     replicas.state = {}
 
-    failed(cli("masters"), 69, "no master answered within 0.2 s at h1:5050; is one running?")
+    failed(cli("masters", *BRIEFLY), 69, "no master answered within 0.2 s at h1:5050; is one running?")
 
 
 def test_a_client_without_the_clusters_key_is_told_so(cli: Cli, replicas: Replicas) -> None:
@@ -396,7 +397,7 @@ def test_stale_asks_any_and_says_how_old_it_is(cli: Cli, replicas: Replicas) -> 
 def test_without_a_leader_only_stale_answers_come(cli: Cli, replicas: Replicas) -> None:
     replicas.state = {"h2:5050": "follower"}
 
-    failed(cli("registry", "show", "--masters", "h2:5050"), 69, "or with --stale what any of them has")
+    failed(cli("registry", "show", "--masters", "h2:5050", *BRIEFLY), 69, "or with --stale what any of them has")
     assert cli("registry", "show", "--stale", "--masters", "h2:5050").status == 0
 
 
@@ -470,7 +471,7 @@ def test_a_master_that_dies_meanwhile_is_named(cli: Cli, replicas: Replicas) -> 
 
     replicas.on_read = die
 
-    failed(cli("registry", "export"), 69, "h1:5050 did not go on within 0.2 s")
+    failed(cli("registry", "export", *BRIEFLY), 69, "h1:5050 did not go on within 0.2 s")
 
 
 # -- registry export

@@ -7,10 +7,11 @@ tasks, and for a framework that has waited too long (sharing/preemption.py).
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import sub
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.agent_pool import Bundle
+from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
 from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.vectors import Kinds, Vector
 from mesos_actor.protocol.resources.bundle import Resource, Resources
@@ -35,6 +36,18 @@ class Claim:
             return False
         return not (self.is_weak and client.account is not None and any(one.is_owed() for one in client.account.chain))
 
+    def beside(self, kept: Vector, pool: AgentPool, bundle: Bundle, kinds: Kinds) -> Bundle:
+        """The part of `bundle` that leaves the claim's client `kept` of the free resources that it may use. Other
+        roles' reservations serve no claim, and so are neither counted nor cut."""
+        spare = tuple(map(sub, pool.offerable(self.client)[1], kept))
+        if pool.is_plain and not bundle[0].has_details:
+            return trimmed(bundle, spare, kinds)
+        common = tuple(entry for entry in bundle[0].entries if entry.role in self.client.scopes)
+        uncut = kinds.vector(Resources(tuple(entry for entry in common if not entry.is_general)))
+        amounts = _amounts(common, tuple(map(sub, spare, uncut)), kinds)
+        is_whole = all(amount == entry.scalar for entry, amount in amounts.items())
+        return bundle if is_whole else with_amounts(bundle[0], amounts, kinds)
+
 
 def trimmed(bundle: Bundle, most: Sequence[int], kinds: Kinds) -> Bundle:
     """`bundle` with at most `most` of each scalar kind. Reserved resources are kept before unreserved ones, and
@@ -42,12 +55,17 @@ def trimmed(bundle: Bundle, most: Sequence[int], kinds: Kinds) -> Bundle:
     resources, vector = bundle
     if all(amount <= bound for amount, bound in zip(vector, most, strict=True)):
         return bundle
+    return with_amounts(resources, _amounts(resources.entries, most, kinds), kinds)
+
+
+def _amounts(entries: Sequence[Resource], most: Sequence[int], kinds: Kinds) -> dict[Resource, int]:
+    """How much of each divisible entry fits in `most`, reserved ones first."""
     left, kept = [max(0, bound) for bound in most], {}
-    for entry in sorted(resources.entries, key=lambda entry: entry.role == "*"):
+    for entry in sorted(entries, key=lambda entry: entry.role == "*"):
         if entry.is_general and (place := kinds.place_of(entry)) is not None:
             kept[entry] = min(entry.scalar, left[place])
             left[place] -= kept[entry]
-    return with_amounts(resources, kept, kinds)
+    return kept
 
 
 def with_amounts(resources: Resources, amounts: dict[Resource, int], kinds: Kinds) -> Bundle:

@@ -107,7 +107,7 @@ class FilledHosts:
             return claim.vector
         if pool in self._claimed and len(self.of_team[team]) <= self.most(claim.client):
             return claim.vector
-        reserved = map(sub, pool.free_vector, pool.unreserved_vector())
+        reserved = map(sub, pool.offerable(claim.client)[1], pool.unreserved_vector())
         return (*map(min, claim.vector, map(add, self._room(team, pool), reserved)), *claim.vector[len(COUNTED) :])
 
     def cut(self, client: RoleMember, pool: AgentPool, bundle: Bundle) -> Bundle | None:

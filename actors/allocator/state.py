@@ -11,7 +11,7 @@ from operator import add, sub
 from typing import NamedTuple
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.claims import Claim, trimmed
+from mesos_actor.actors.allocator.claims import Claim
 from mesos_actor.actors.allocator.filled_hosts import FilledHosts
 from mesos_actor.actors.allocator.filters import FilterBook
 from mesos_actor.actors.allocator.idle_offers import IdleOffers
@@ -160,7 +160,7 @@ class AllocatorState:
             kept = claim.vector
             if self.filled is not None and client.team != claim.client.team:
                 kept = self.filled.kept(claim, pool)
-            bundle = trimmed(whole, tuple(map(sub, pool.free_vector, kept)), self.kinds)
+            bundle = claim.beside(kept, pool, whole, self.kinds)
             if not self.is_useful(client, bundle[1]) or is_useless(bundle, (at for at in ESSENTIAL if whole[1][at])):
                 return "claimed"
         if client.account is not None and self.book is not None:

@@ -86,7 +86,7 @@ class ResourceOperations:
             if operation.operation_id and self._known(agent, framework_id, principal, operation.operation_id):
                 raise InvalidInput(f"Operation id '{operation.operation_id}' is in use: acknowledge its outcome first")
             total = self._converted(agent, principal, operation, agent.total, offered)
-            if problem := self._limit.take(principal, role, operation.consumed.unreserved(), ctx.now_us):
+            if problem := self._limit.take(principal, role, agent, operation.consumed.unreserved(), ctx.now_us):
                 raise InvalidInput(problem)
         except InvalidInput as error:
             self.refuse(ctx, framework, operation, f"{error}; on agent {agent.agent_id}")

@@ -6,9 +6,11 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from mesos_actor.actors.allocator.policy import policy_of
+from mesos_actor.actors.allocator.quota_book import Meter, QuotaBook
 from mesos_actor.actors.allocator.quota_rules import BY_DEFAULT
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
@@ -47,6 +49,13 @@ def consumed(cluster: ClusterState, roles: Collection[str]) -> dict[str, Counter
     agents = cluster.agents.values()
     held = ((role, used) for agent in agents for (_, role), used in agent.used.items())
     return consumption(roles, held, (agent.total for agent in agents))
+
+
+def in_offers(book: QuotaBook, offers: OfferTable) -> dict[Meter, int]:
+    """Each meter with a guarantee -> the thousandths that it consumes only because they are offered."""
+    names, roles = {place: name for name, place in book.places.items()}, {one.role for one in book.guaranteed}
+    found = consumption(roles, ((one.offer.role, one.offer.resources) for one in offers.all()))
+    return {meter: found[one.role][names[meter.place]] for one in book.guaranteed for meter in one.guaranteed}
 
 
 def capacity(totals: Iterable[Resources]) -> Counter[str]:

@@ -20,6 +20,7 @@ from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.allocator.agent_pool import AgentPool
 from mesos_actor.actors.allocator.claims import Claim
 from mesos_actor.actors.allocator.nodes import RoleMember
+from mesos_actor.actors.allocator.quota_book import Meter
 from mesos_actor.actors.allocator.run import starving_clients
 from mesos_actor.actors.allocator.state import AllocatorState, PriorityRanges
 from mesos_actor.actors.allocator.vectors import Vector
@@ -28,6 +29,7 @@ from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.offers import CLAIMS_PASS_US, Offers
 from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.sharing.consumption import in_offers
 from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
 from mesos_actor.actors.sharing.sites import Sites, has_not_ended, is_ending, tasks_of
 from mesos_actor.actors.sharing.unplaceable import unplaceable_clients
@@ -99,6 +101,8 @@ class Preemption:
         self._unplaceable: set[RoleMember] = set()
         self._unplaceable_until_us = 0
         self._work = 0
+        #: what roles have in offers; counted when a pass first needs it
+        self._in_offers: dict[Meter, int] | None = None
         self.repeated = RepeatedVictims(self.cluster.frameworks)
         if offers.policy is not None:
             self.state: AllocatorState = offers.policy.state
@@ -116,7 +120,7 @@ class Preemption:
             self._follow_victims(ctx, effort)
             if self._is_over(ctx, effort, ranges):
                 self._end(ctx, effort)
-        self._work = WORK_PER_PASS
+        self._work, self._in_offers = WORK_PER_PASS, None
         busy = {effort.owner for effort in self.efforts.values()}
         self.pauses = {
             key: one for key, one in self.pauses.items() if key in busy or ctx.now_us < one[1] + MAX_PAUSE_US
@@ -152,7 +156,7 @@ class Preemption:
 
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
-        planner, needs = Planner(self.state, client, evicts=True), self._needs(client, MAX_PLANNED_TASKS)
+        planner, needs = Planner(self.state, client, True, self._offered), self._needs(client, MAX_PLANNED_TASKS)
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
         group_of, is_guaranteed = self.state.priority_group, any(planner.is_guaranteed(one.shape) for one in justified)
@@ -209,9 +213,9 @@ class Preemption:
         timeout_us = self.settings.hold_timeout_ms * 1_000 << min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
         old = (one for one in wide if ctx.now_us >= one.began_us + timeout_us and self.efforts.get(one.client) is one)
         yielding, needs = {pool for hold in old for pool in hold.claims}, self._needs(client, 1)
-        sites = self._plan(ctx, client, Planner(self.state, client, evicts=False), needs)
+        sites = self._plan(ctx, client, Planner(self.state, client, False, self._offered), needs)
         if yielding and not sites:
-            sites = self._plan(ctx, client, Planner(self.state, client, evicts=False), needs, yielding)
+            sites = self._plan(ctx, client, Planner(self.state, client, False, self._offered), needs, yielding)
         if sites:
             self._claim(ctx, _Effort(client, owner, ctx.now_us, timeout_us), sites)
             ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
@@ -283,6 +287,12 @@ class Preemption:
                 if not all(self.sites.unmet(need.demand, pool.agent_id) for need in possible):
                     self._work -= len(self.cluster.agents[pool.agent_id].tasks)
                     yield self.sites.site(client, pool, holders, planner.evicts)
+
+    def _offered(self, meter: Meter) -> int:
+        if self._in_offers is None:
+            assert self.state.book is not None  # it has the meter
+            self._in_offers = in_offers(self.state.book, self.tables.outstanding)
+        return self._in_offers[meter]
 
     def _underway(self) -> Iterator[tuple[RoleMember, Vector]]:
         """The changes of consumption that the preemptions under way will bring about."""

@@ -4,7 +4,8 @@ A task may be preempted for one of two reasons, and neither can apply in both di
 
 - Guarantee: the waiting task is within a guarantee of its role. The victim is outside that role, and is above every
   guarantee that it does not share with the waiting task. It is not protected (repeated_victims.py), unless it holds a
-  resource of which too little is free for the guarantees: it then cannot start again while that lasts.
+  resource of which too little is free for the guarantees: it then cannot start again while that lasts. A role gets
+  offers without asking, so a task is a victim only if its role is above the guarantee without its offers and claims.
 - Priority: the victim is in the same priority group, and has a lower priority.
 
 While it plans, the planner charges its decisions to the allocator's quota accounts, and takes all of that back at the
@@ -13,13 +14,14 @@ end. So each decision sees the quotas as the earlier ones would leave them.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import add, sub
 from typing import NamedTuple
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool
 from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.quota_book import Account
+from mesos_actor.actors.allocator.quota_book import Account, Meter
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.allocator.vectors import Vector
 from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
@@ -78,15 +80,21 @@ class Need(NamedTuple):
 
 
 class Planner:
-    """Makes one plan for one client. With `evicts` False, any holding may be a victim: the plan only waits for it."""
+    """Makes one plan for one client. With `evicts` False, any holding may be a victim: the plan only waits for it.
+    `offered` returns how much of a guaranteed meter's consumption is in unanswered offers."""
 
-    def __init__(self, state: AllocatorState, client: RoleMember, evicts: bool) -> None:
+    def __init__(
+        self, state: AllocatorState, client: RoleMember, evicts: bool, offered: Callable[[Meter], int]
+    ) -> None:
         self._state = state
+        self._offered = offered
         self._client = client
         self.evicts = evicts
         self.has_spared = False
         """Whether a task would have been a victim but for its protection."""
-        self._charges: list[tuple[RoleMember, Vector]] = []
+        self._charges: list[tuple[RoleMember, Vector, bool]] = []
+        self._promised: Counter[Meter] = Counter()
+        """The part of the plan's charges that is claims and offers."""
         self._planned = state.kinds.zero
         self._filling: set[AgentPool] = set()
         """The agents with tasks of the plan that the client's team would fill (filled_hosts.py)."""
@@ -106,11 +114,11 @@ class Planner:
         """Place as many tasks as possible, first where nothing must end. Returns their number; `sites` tell the rest.
 
         `room_on` is how many tasks of a demand an agent may get. `underway` are the changes of consumption that earlier
-        plans will bring about.
+        plans will bring about: their claims, and negative ones for their victims.
         """
         try:
             for client, vector in underway:
-                self._charge(client, vector)
+                self._charge(client, vector, is_promise=min(vector) >= 0)
             return sum(self._place_all(need, sites, room_on) for need in needs)
         finally:
             self._take_back(0)
@@ -185,7 +193,7 @@ class Planner:
         holdings = iter(site.holdings)
         while lacking := self._lacking(site, shape):
             helpful = (one for one in holdings if any(one.usable[place] for place in lacking))
-            victim = next((one for one in helpful if self._is_victim(one.client) and not self._is_spared(one)), None)
+            victim = next((one for one in helpful if self._may_end(one) and not self._is_spared(one)), None)
             if victim is None:
                 for one in chosen:
                     self._free(site, one, -1)
@@ -217,21 +225,24 @@ class Planner:
         site.free = tuple(free + sign * more for free, more in zip(site.free, holding.usable, strict=True))
         reserved = map(sub, holding.usable, holding.unreserved)
         site.reserved = tuple(free + sign * more for free, more in zip(site.reserved, reserved, strict=True))
-        self._charge(holding.client, tuple(-sign * amount for amount in holding.unreserved))
+        change = tuple(-sign * amount for amount in holding.unreserved)
+        self._charge(holding.client, change, is_promise=isinstance(holding.subject, str))
         if self._state.filled is not None and holding.client.team == self._client.team:
             site.taken = tuple(held - sign * less for held, less in zip(site.taken, holding.unreserved, strict=True))
 
-    def _charge(self, client: RoleMember, vector: Vector) -> None:
-        self._count(client, vector, 1)
-        self._charges.append((client, vector))
+    def _charge(self, client: RoleMember, vector: Vector, is_promise: bool = False) -> None:
+        self._count(client, vector, is_promise, 1)
+        self._charges.append((client, vector, is_promise))
 
     def _take_back(self, mark: int) -> None:
         while len(self._charges) > mark:
             self._count(*self._charges.pop(), -1)
 
-    def _count(self, client: RoleMember, vector: Vector, sign: int) -> None:
+    def _count(self, client: RoleMember, vector: Vector, is_promise: bool, sign: int) -> None:
         if client.account is not None:
             client.account.charge(vector, sign)
+            for meter in (meter for one in client.account.chain for meter in one.guaranteed) if is_promise else ():
+                self._promised[meter] += sign * vector[meter.place]
         if self._state.filled is not None:
             self._state.filled.teams.charge(client, vector, sign)
 
@@ -269,11 +280,19 @@ class Planner:
         self.has_spared |= is_spared
         return is_spared
 
-    def _is_victim(self, holder: RoleMember) -> bool:
+    def _may_end(self, holding: Holding) -> bool:
+        is_offer = isinstance(holding.subject, str)
+        return self._is_victim(holding.client) and (is_offer or self._is_victim(holding.client, by_use=True))
+
+    def _is_victim(self, holder: RoleMember, by_use: bool = False) -> bool:
+        """Whether there is a reason against the holder; with `by_use`, also without its offers and claims."""
         if not self.evicts or self._state.outranks(self._client, holder):
             return True
         level = self._level
         if level is None or holder.account is None or level in holder.account.chain:
             return False
         separate = (one for one in holder.account.chain if one.guaranteed and one not in level.chain)
-        return all(any(meter.consumed > meter.guarantee for meter in one.guaranteed) for one in separate)
+        return all(any(self._is_above(meter, by_use) for meter in one.guaranteed) for one in separate)
+
+    def _is_above(self, meter: Meter, by_use: bool) -> bool:
+        return meter.consumed - meter.guarantee > (self._offered(meter) + self._promised[meter] if by_use else 0)

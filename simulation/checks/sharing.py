@@ -14,6 +14,7 @@ from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
+from mesos_actor.actors.sharing.consumption import consumed as in_use
 from mesos_actor.actors.sharing.consumption import consumption
 from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
 from mesos_actor.protocol.ids import address, host_of
@@ -118,7 +119,8 @@ class QuotasHold(OffersInvariant):
 
 class PreemptionIsJustified(ClusterInvariant):
     """A task is preempted only while its own team has demand of a higher priority, or while another role with a
-    guarantee has demand and the task's role is above its own guarantee. A victim has neither claim on its preemptor."""
+    guarantee has demand and the task's role is above its own guarantee, without its offers. A victim has neither
+    claim on its preemptor."""
 
     name = "preemption-is-justified"
     looks_at = ("timer",)
@@ -141,7 +143,7 @@ class PreemptionIsJustified(ClusterInvariant):
 
     def _is_justified(self, master: Master, owner: FrameworkEntry, task: TaskEntry) -> bool:
         quotas = {str(role): quota.guarantees for role, quota in master.cluster.quotas.items() if quota.guarantees}
-        consumed = role_consumption(master)
+        consumed = in_use(master.cluster, quotas)
         is_protected = task.role in quotas and all(consumed[task.role][k] <= v for k, v in quotas[task.role].items())
         for other in master.cluster.frameworks.values():
             for role in (demand.role for demand in other.demands):

@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 
+from mesos_actor.actors.allocator.claims import Claim
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.interface import Allocation
 from mesos_actor.actors.sharing.consumption import consumption
@@ -137,3 +138,23 @@ def test_no_offer_exceeds_a_limit_and_none_is_forgotten(seed: int) -> None:
         for back in [held.pop() for _ in range(min(len(held), rng.randrange(4)))]:
             allocator.recover(back.framework_id, back.agent_id, back.role, back.resources, rng.choice((0, 10**9)))
         allocator.set_agent_active(AgentId(f"a{rng.randrange(3)}"), rng.random() < 0.7)
+
+
+@pytest.mark.parametrize(
+    ("more", "offered"),
+    [
+        ("cpus(idle):2", "cpus:1;disk:20"),
+        ("cpus(e/asker):5", "cpus:1;cpus(e/asker):5;disk:20"),
+        ("cpus(e/claimant):2", "cpus:3;disk:20"),
+        ("cpus(e):2", "cpus:1;cpus(e):2;disk:20"),
+        ("disk[path=/big]:5", "cpus:1;disk:20;disk[path=/big]:5"),
+    ],
+)
+def test_an_offer_leaves_a_claim_in_resources_that_the_claimant_can_use(more: str, offered: str) -> None:
+    allocator = build([f"{FOUR};disk:50;{more}"], ["e/asker", "e/claimant"])
+    state = allocator.policy.state
+    (pool,) = state.agents.values()
+    asker, claimant = (state.client(FrameworkId(role), Role(role)) for role in ("e/asker", "e/claimant"))
+    state.claims[pool] = Claim(claimant, (3_000, 0, 30_000), is_weak=False, fills=False)
+
+    assert state.offer_for(asker, pool)[0] == Resources.parse(f"mem:400;{offered}")

@@ -18,6 +18,7 @@ from mesos_actor.actors.schedulers.service import Service
 from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
 from mesos_actor.actors.sharing import gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
+from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.actors.sharing.victims import Planner
 from mesos_actor.protocol.ids import ExecutorId, Role
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -88,6 +89,27 @@ def a_guarantee_preempts_only_what_it_needs_and_never_another_guarantee() -> Non
     assert (running(web), running(flood), preempted(flood), preempted(web)) == (3, 5, 3, 0)
     assert "CONTAINER_PREEMPTED" in next(status.message for status in flood.statuses if status.is_preempted)
     assert outcome(sim, flood, 400) == "finished"  # it has no retries
+
+
+def an_offer_does_not_put_a_task_above_its_guarantee() -> None:
+    sim = cluster(agents=2)
+    set_quotas(sim, quota("ads", "cpus:4"), quota("lab", "cpus:1"))
+    ads = submit(sim, 1, 999, "ads", cpus=3.5, constraints=["hostname==host0"])
+    sim.until(lambda: running(ads) == 1)
+    sim.add_framework(Silent)
+    sim.until(lambda: any(one.offer.hostname == "host1" for one in sim.leader.offers.all()))
+    lab = submit(sim, 1, 999, "lab", constraints=["hostname==host0"])
+    sim.run(1)
+    assert (running(lab), preempted(ads)) == (0, 0)
+
+
+class Silent(Framework):
+    """Answers no offer."""
+
+    roles = ("ads",)
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        pass
 
 
 def a_priority_counts_only_in_its_team() -> None:
@@ -461,8 +483,9 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
         "preemption-is-justified",
         Planner,
         "_is_victim",
-        lambda self, holder: True,
+        lambda self, holder, by_use=False: True,
     ),
+    (an_offer_does_not_put_a_task_above_its_guarantee, "preemption-is-justified", Preemption, "_offered", lambda *_: 0),
     (a_priority_counts_only_in_its_team, "preemption-is-justified", AllocatorState, "priority_group", lambda *_: 0),
     (
         gangs_never_deadlock,

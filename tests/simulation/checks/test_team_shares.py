@@ -162,6 +162,7 @@ class Reserver(Framework):
 
 def test_reservations_fill_hosts_too() -> None:
     sim = two_teams(2, "lab")
+    set_quotas(sim, quota("lab", "cpus:4;mem:1024"))
     hostile = sim.add_framework(Reserver, principal="eve")
     settled(sim)
     hostile.crash()

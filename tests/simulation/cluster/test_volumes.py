@@ -41,6 +41,8 @@ from mesos_actor.simulation.cluster.workload import Reserve
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.volumes import FakeVolumes
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from tests.actors.allocator.test_quota_book import quota
+from tests.simulation.checks.test_sharing import set_quotas
 
 AGENT = Resources.parse("cpus:4;mem:1024;disk:1000")
 SMALL = Resources.of(cpus=1, mem=32)
@@ -418,6 +420,32 @@ def test_without_a_quota_one_of_two_teams_may_reserve_half() -> None:
 
     assert "may reserve disk:500, its part among 2 teams" in db.framework.results["more"].text
     assert total(sim).scalar("disk", "db") == 300_000
+
+
+@pytest.mark.parametrize(
+    ("guarantee", "allowed", "more", "problem"),
+    [
+        ("", "disk:500", "cpus:0.1", "guaranteed cpus:0, and among several teams may reserve no more"),
+        ("", "disk:500", "disk:1", "only disk:500 of this host, its part among 2 teams"),
+        ("", "ports:[1-5]", "ports:[6-6]", "only ports:5 of this host"),
+        ("cpus:1", "cpus:1", "cpus:0.1", "'db' is guaranteed cpus:1"),
+        ("disk:700", "disk:700", "disk:1", "only disk:500 of this host"),
+        ("", "disk[mount=/ssd]:9000", "disk:501", "only disk:500 of this host"),
+    ],
+)
+def test_beyond_a_guarantee_a_team_reserves_only_its_part_of_a_hosts_disk_and_ports(
+    guarantee: str, allowed: str, more: str, problem: str
+) -> None:
+    sim = cluster(agents=1, resources="cpus:4;mem:1024;disk:1000;disk[mount=/ssd]:9000;ports:[1-10]")
+    sim.add_agent("ports:[1-10]")  # so that the part of the cluster is larger
+    table = (AccessRule("framework0", users=(":agent",), roles=(Role("db"),)), AccessRule("bob", roles=(Role("ads"),)))
+    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
+    set_quotas(sim, quota("db", guarantee, "cpus:4;mem:1024;disk:10000"))
+    first, second = reserve(Resources.parse(allowed), "db/a"), reserve(Resources.parse(more), "db/a")
+    db = scripted(sim, "db/a", first, replace(second, operation_id="more"))
+
+    assert problem in db.framework.results["more"].text
+    assert total(sim).reserved().without_details() == first.result.without_details()
 
 
 # -- services

@@ -10,9 +10,10 @@ import pytest
 from mesos_actor.protocol.ids import Role
 from mesos_actor.simulation.cluster.registry_clients import ROLES, History
 from tests.raft.faults import KINDS, HistoryError, Trial, run_seed, setting
+from tests.repetitions import thorough
 
 EVERYDAY = (4, 6, 9)
-SLOW = (*range(11), 1003, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(12, 24)))
+SLOW = (*range(4), 1003, *thorough(seed for seed in range(4, 24) if seed not in EVERYDAY))
 """(1003: a master dies at its disk while it stops.)"""
 
 

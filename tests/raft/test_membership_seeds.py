@@ -16,6 +16,7 @@ from mesos_actor.raft.files import MemoryFiles
 from mesos_actor.raft.leader import Leadership
 from mesos_actor.raft.membership import Membership
 from tests.raft.group import Group, NotSoon, founded
+from tests.repetitions import thorough
 
 SEEDS = int(os.environ.get("MESOS_ACTOR_TEST_SEEDS", "60"))
 STEPS = 40
@@ -137,7 +138,7 @@ def run(seed: int) -> Group:
     return story.group
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", [*range(SEEDS // 2), *thorough(range(SEEDS // 2, SEEDS))])
 def test_replacing_loses_nothing(seed: int) -> None:
     run(seed).check()
 

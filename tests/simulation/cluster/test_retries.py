@@ -11,6 +11,7 @@ import pytest
 
 from mesos_actor.protocol.messages import MESSAGES, agents, clients, containers, executors, registry, scheduler
 from mesos_actor.testing import Key, Plan
+from tests.repetitions import thorough
 from tests.simulation.calm_run import begin, crossings, kind_of
 
 FIRST = 3
@@ -74,8 +75,11 @@ def test_one_lost_message_changes_nothing_in_the_end(key: Key) -> None:
     assert day.sim.world.network.counts["lost"] >= 1
 
 
+FIRST_KEYS = [key for _, key, first in _cases() if first]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("key", [pytest.param(key, id=f"{kind}-{key}") for kind, key, first in _cases() if first])
+@pytest.mark.parametrize("key", [*FIRST_KEYS[::2], *thorough(FIRST_KEYS[1::2])], ids=str)
 def test_four_messages_lost_in_a_row_change_nothing_in_the_end(key: Key) -> None:
     source, destination, n = key
     day = begin(Plan({(source, destination, n + more): () for more in range(4)}))

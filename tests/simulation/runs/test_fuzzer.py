@@ -52,8 +52,8 @@ def test_seeds_end_well_and_cover_faults_and_rare_branches() -> None:
 @pytest.mark.parametrize(
     ("bug", "first", "what"),
     [
-        (bugs.the_driver_forgets_what_it_has_heard, 17, "no-step-back"),
-        (bugs.tasks_are_not_recovered, 12, "nothing-kept-is-forgotten"),
+        pytest.param(bugs.the_driver_forgets_what_it_has_heard, 17, "no-step-back", marks=pytest.mark.thorough),
+        pytest.param(bugs.tasks_are_not_recovered, 12, "nothing-kept-is-forgotten", marks=pytest.mark.thorough),
         (bugs.unstarted_tasks_are_launched_anew, 12, "no-task-run-twice"),
         (bugs.accepted_resources_are_offered_again, 0, "nothing-promised-twice"),
     ],

@@ -19,7 +19,9 @@ from mesos_actor.protocol.messages.checks import StartCheck
 
 MAX_RESPONSE_BYTES = 64 << 10
 MAX_READS = 16
-"""Reads of one response in one poll with TLS, which returns one record at a time. A plain read returns all data."""
+"""Reads of one response that return data. With TLS, each returns one record."""
+MAX_STATUS_BYTES = 2 << 10
+"""The final status must be within so many bytes. With MAX_READS, this bounds what a task can make a probe cost."""
 _STATUS = re.compile(rb"(?>HTTP/1\.[01] 1\d\d.*?\r\n\r\n)*HTTP/1\.[01] ([2-9]\d\d)\s", re.DOTALL).match
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -88,9 +90,10 @@ class NetworkProber:
 
 def _read_status(connection: socket.socket, reads: int) -> Generator[bool, None, int | None]:
     """Also reads the body as far as it has arrived: unread data would reset the connection, which servers log."""
-    response, is_over = b"", False
+    response, is_over, left_reads = b"", False, MAX_READS
     while True:
         yield True
+        known_bytes = len(response)
         for _ in range(reads):
             try:
                 data = connection.recv(MAX_RESPONSE_BYTES - len(response))
@@ -99,9 +102,10 @@ def _read_status(connection: socket.socket, reads: int) -> Generator[bool, None,
             except ConnectionResetError:
                 data = b""  # the status may have arrived before the reset
             response += data
-            if is_over := not data or len(response) >= MAX_RESPONSE_BYTES:
+            left_reads -= 1
+            if is_over := not data or not left_reads or len(response) >= MAX_RESPONSE_BYTES:
                 break
-        if found := _STATUS(response):
+        if len(response) > known_bytes and (found := _STATUS(response, 0, MAX_STATUS_BYTES)):
             return int(found[1])
         if is_over:
             return None

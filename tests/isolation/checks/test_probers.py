@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import shutil
 import socket
 import ssl
@@ -19,7 +20,13 @@ import psutil
 import pytest
 
 from mesos_actor.isolation.checks import sockets
-from mesos_actor.isolation.checks.network import MAX_RESPONSE_BYTES, NetworkProber
+from mesos_actor.isolation.checks.network import (
+    MAX_READS,
+    MAX_RESPONSE_BYTES,
+    MAX_STATUS_BYTES,
+    NetworkProber,
+    _read_status,
+)
 from mesos_actor.isolation.checks.port import Outcome
 from mesos_actor.isolation.checks.probers import checks_port
 from mesos_actor.isolation.exec_sessions.target import Targets
@@ -78,14 +85,23 @@ def serving(response: bytes, tls: ssl.SSLContext | None = None) -> Iterator[int]
     [
         (b"HTTP/1.0 503 Busy\r\n\r\n", 503),
         (b"HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 204\r\n\r\n", 204),
+        (b"HTTP/1.1 100 " + b"x" * MAX_STATUS_BYTES + b"\r\n\r\nHTTP/1.1 204\r\n\r\n", None),
         (b"", None),
         (b"x" * MAX_RESPONSE_BYTES, None),
     ],
-    ids=["error", "interim", "empty", "garbage"],
+    ids=["error", "interim", "late", "empty", "garbage"],
 )
 def test_an_http_probe_returns_the_final_status(response: bytes, code: int | None) -> None:
     with serving(response) as port:
         assert probe(Check("http", port=port, path="/up"))[0] == code
+
+
+def test_an_http_probe_ends_when_the_response_trickles() -> None:
+    own, task = socket.socketpair()
+    with own, task:
+        polls = [task.send(b"x") for _ in itertools.islice(_read_status(own, 1), 2 * MAX_READS)]
+
+    assert len(polls) == MAX_READS
 
 
 @pytest.mark.parametrize(("kind", "code"), [("http", None), ("https", None), ("tcp", 1)])

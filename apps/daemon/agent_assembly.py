@@ -62,7 +62,7 @@ class AgentAssembly:
         self.config = config
         self._has_master = has_master
         self._log = log
-        self._downloads = Downloads(config.agent_settings(Resources(), masters=()))
+        self.downloads = Downloads(config.agent_settings(Resources(), masters=()))
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
@@ -70,7 +70,7 @@ class AgentAssembly:
     def reload(self, config: StartConfig) -> None:
         """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
         self.config = config
-        self._downloads.settings = settings = config.agent_settings(Resources(), masters=())
+        self.downloads.settings = settings = config.agent_settings(Resources(), masters=())
         if self._output is not None:
             self._output.limit = OutputLimit(settings.output_file_bytes, settings.output_files)
 
@@ -91,7 +91,7 @@ class AgentAssembly:
             self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
         runtime.add_port("containerizer", KeptKeys(containers, self._executor_keys))
         runtime.add_port(
-            "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self._downloads.shrink(0))
+            "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self.downloads.shrink(0))
         )
         runtime.add_port("exec", sessions)
         runtime.add_port("volumes", VolumesPort(work_dir))
@@ -132,7 +132,7 @@ class AgentAssembly:
             confine_all=self.config.confine_all,
             container_subnet=self.config.container_subnet,
             settings=settings,
-            sources=Sources(self._downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
+            sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
         )
         names = ("linux" if isolation == "cgroups" else isolation, *self.config.containerizers)
         try:

@@ -284,6 +284,8 @@ class Daemon:
         from mesos_actor.isolation.disk.space import DiskSpacePort
 
         self.disk = DiskSpacePort(work_dir, self.reserve, self._disk_low_bytes())
+        if self.agent is not None:
+            self.disk.download_bytes = self.agent.downloads.size_bytes
         runtime.add_port("disk", self.disk)
 
     def _disk_low_bytes(self) -> dict[Address, int]:

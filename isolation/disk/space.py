@@ -65,6 +65,8 @@ class DiskSpacePort:
         self._work_dir = work_dir.absolute()
         self._reserve = reserve
         self.low_bytes = low_bytes
+        self.download_bytes: Callable[[Path], int] = lambda _sandbox: 0
+        """Returns the size of a sandbox's download, which counts for it although it is outside."""
         self._space = space
         self._is_full = is_full
         self._new_schedule = schedule
@@ -74,6 +76,7 @@ class DiskSpacePort:
         self._timer: TimerHandle | None = None
         self._round: Round | None = None
         self._found: list[SandboxSize] = []
+        self._sandboxes: dict[ContainerId, str] = {}
         self._closed = self._read_only = False
 
     def start(self, outlet: Outlet) -> None:
@@ -181,12 +184,13 @@ class DiskSpacePort:
             except InvalidInput:
                 continue  # an invalid id has no sandbox
             targets.append(Target(container_id, sandbox, 0, partial(_charged_bytes, sandbox, leftovers)))
-        self._found = []
+        self._found, self._sandboxes = [], {one.container_id: one.sandbox for one in targets}
         self._round = Round(targets)
         self._schedule.on_thread(self._round.step, lambda looks: self._on_looked(sender, looks))
 
     def _on_looked(self, sender: Address, looks: list[Look]) -> None:
-        self._found += [_size(look.container_id, look.usage, self._last) for look in looks]
+        for name, usage in looks:
+            self._found.append(_size(name, usage, self.download_bytes(Path(self._sandboxes[name])), self._last))
         assert self._round is not None
         if not self._round.done:
             self._schedule.on_thread(self._round.step, lambda more: self._on_looked(sender, more))
@@ -201,12 +205,14 @@ def _charged_bytes(sandbox: str, leftovers: Counter[int]) -> int | None:
     return None if used_bytes is None else used_bytes + leftovers.pop(Path(sandbox).stat().st_uid, 0)
 
 
-def _size(container_id: ContainerId, usage: DiskUsage, space: Space) -> SandboxSize:
+def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int, space: Space) -> SandboxSize:
     where = f", {shown_size(usage.biggest_bytes)} of it in its directory {shown_name(usage.biggest)}"
     text = f"{shown_size(usage.used_bytes)} in {usage.entries} files" + (where if usage.biggest_bytes else "")
     text += f", and more that cannot be measured, because {usage.incomplete}" if usage.incomplete else ""
+    text += f", and a download of {shown_size(download_bytes)}" if download_bytes else ""
+    used_bytes = usage.used_bytes + download_bytes
     inode_bytes = space.inodes and space.size_bytes // space.inodes
-    return SandboxSize(container_id, usage.used_bytes, usage.entries, text, bool(usage.incomplete), inode_bytes)
+    return SandboxSize(container_id, used_bytes, usage.entries, text, bool(usage.incomplete), inode_bytes)
 
 
 def _told(work_dir: Path, now: Space, what: Lacking, missing: int) -> DiskSpace:

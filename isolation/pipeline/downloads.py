@@ -14,6 +14,7 @@ import threading
 from collections.abc import Iterator
 from io import BufferedRandom, BufferedReader
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.isolation.pipeline.helper_process import Failed, run_apart
@@ -49,23 +50,30 @@ class Downloads:
         #: (principal, URL, checksum) -> (descriptor, size in bytes), least recently used first
         self._entries: dict[Key, tuple[int, int]] = {}
         self._claimed: set[Key] = set()
+        #: The latest download of each sandbox, while its fetch uses it.
+        self._in_use: WeakValueDictionary[Path, Opened] = WeakValueDictionary()
 
-    def open(
-        self, uri: Uri, directory: Path, max_bytes: int, cancelled: threading.Event, principal: str = ""
-    ) -> Opened:
-        """Return the verified content of `uri`, from the cache or downloaded to the file system of `directory`. Blocks.
+    def size_bytes(self, sandbox: Path) -> int:
+        """The size of the file that is being downloaded for `sandbox` or copied into it, which no scan finds."""
+        file = self._in_use.get(sandbox)
+        with contextlib.suppress(ValueError, OSError):  # the fetch has closed it
+            return 0 if file is None else os.fstat(file.fileno()).st_size
+        return 0
+
+    def open(self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event, principal: str = "") -> Opened:
+        """Return the verified content of `uri`, from the cache or downloaded to the file system of `sandbox`. Blocks.
         Concurrent requests for a cacheable file share one download. Raises FetchError, OSError."""
         if not uri.cache:
-            return self._download(uri, directory, max_bytes, cancelled)
+            return self._download(uri, sandbox, max_bytes, cancelled)
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
-        limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(directory).total // DISK_SHARE)
+        limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(sandbox).total // DISK_SHARE)
         with self._claim(key, cancelled):
             with self._changed:
                 self.shrink(limit_bytes)  # a reload may have lowered the limit
                 if key in self._entries:
                     self._entries[key] = self._entries.pop(key)
                     return _reopened(self._entries[key][0])
-            file = self._download(uri, directory, max_bytes, cancelled)
+            file = self._download(uri, sandbox, max_bytes, cancelled)
             if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:
                     self._entries[key] = os.dup(file.fileno()), size_bytes
@@ -92,7 +100,7 @@ class Downloads:
                 self._claimed.remove(key)
                 self._changed.notify_all()
 
-    def _download(self, uri: Uri, directory: Path, max_bytes: int, cancelled: threading.Event) -> Opened:
+    def _download(self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event) -> Opened:
         import tempfile  # most agents never download
 
         order = {
@@ -101,14 +109,16 @@ class Downloads:
             "stall_s": self.settings.fetcher_stall_timeout_ms / 1_000,
             "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
         }
-        with tempfile.TemporaryFile(dir=directory) as file:
+        with tempfile.TemporaryFile(dir=sandbox.parent) as file:
+            self._in_use[sandbox] = file
             try:
                 run_apart(_PROGRAM, order, file, "/", cancelled, is_file=True)
             except Failed as error:
                 raise FetchError(str(error), error.full) from None
             with _reopened(file.fileno()) as content:
                 verify(content, uri.sha256)
-            return _reopened(file.fileno())
+            self._in_use[sandbox] = content = _reopened(file.fileno())
+            return content
 
 
 def _reopened(descriptor: int) -> Opened:

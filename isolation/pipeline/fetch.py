@@ -225,7 +225,7 @@ def fetch(
             try:
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
-                    source = sources.downloads.open(uri, Path(sandbox).parent, target.left_bytes, cancelled, principal)
+                    source = sources.downloads.open(uri, Path(sandbox), target.left_bytes, cancelled, principal)
                 else:
                     name, source = _open_local(uri, PrivateReader(reader, sources.hidden) if sources.private else None)
                 with source:

@@ -172,6 +172,12 @@ def test_sandboxes_are_measured(bench: Bench, tmp_path: Path) -> None:
     assert (size.container_id, size.inodes, size.used_bytes >= 1 << 20) == (A, 2, True)
     assert "1 MiB of it in its directory 'out'" in size.text
 
+    bench.port.download_bytes = lambda sandbox: GIB * (sandbox.name == A)
+    bench.port.on_message(AGENT, "", OWN, question)
+    (answer,) = bench.after(0)
+    assert isinstance(answer, SandboxSizes)
+    assert [one.used_bytes for one in answer.sizes] == [size.used_bytes + GIB]
+
 
 def test_a_real_file_system_tells_its_space(tmp_path: Path) -> None:
     space = space_of(tmp_path)

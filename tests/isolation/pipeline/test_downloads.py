@@ -175,3 +175,14 @@ def test_a_malformed_redirect_is_explained(server: Server) -> None:
     server.responses = [b"302 X\r\nLocation: http://[x/\r\n\r\n"]
     with pytest.raises(Failed, match="is malformed"):
         download_process.download(server.url, io.BytesIO(), 10, 120)
+
+
+def test_a_download_counts_for_its_sandbox_from_its_start_until_it_is_closed(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    downloads, early_bytes = Downloads(), list[int]()
+    monkeypatch.setattr(f"{Downloads.__module__}.verify", lambda *_: early_bytes.append(downloads.size_bytes(tmp_path)))
+
+    with downloads.open(parse_uri(f"{server.url}/a"), tmp_path, 100, NEVER) as file:
+        assert (early_bytes, downloads.size_bytes(tmp_path), downloads.size_bytes(tmp_path / "other")) == ([5], 5, 0)
+    assert (file.closed, downloads.size_bytes(tmp_path)) == (True, 0)

@@ -18,7 +18,6 @@ from mesos_actor.actors.agent_api.native_executors import RECEIVED, NativeExecut
 from mesos_actor.actors.agent_api.nested_containers import RECORDIO, NestedContainers
 from mesos_actor.actors.agent_api.operator_api import AgentOperatorApi
 from mesos_actor.actors.agent_api.view import AgentView
-from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.actors.gateway_parts.answers import STATUS_TEXTS
 from mesos_actor.actors.gateway_parts.process_endpoints import ProcessEndpoints
 from mesos_actor.actors.gateway_parts.routes import Route, dispatch
@@ -27,6 +26,7 @@ from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.agent_api import HttpDrained
 from mesos_actor.protocol.messages.http import HttpGone, HttpRequest
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.senders import Sender
 
 PARTS = (ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors)

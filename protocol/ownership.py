@@ -14,6 +14,8 @@ TRUSTED = frozenset({Principal("cluster"), LOCAL, Principal("anonymous")})
 when the cluster runs without keys."""
 AGENT_PRINCIPAL = "agent:"
 """With a host, the principal of an agent that has a key of its own. It may do only what an agent does."""
+EXECUTOR_PRINCIPAL = "executor:"
+"""With a container id, the principal of a custom executor at its agent."""
 DRAIN = Principal("/drain")
 """`Status.killed_by` of a task that a drain evicted. No key file can have this name."""
 PREEMPTION = Principal("/preemption")

@@ -12,7 +12,6 @@ from collections.abc import Iterable
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.agent_api.executor_events import events_of, status_of
 from mesos_actor.actors.agent_api.view import AgentView
-from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.actors.agent_parts.executors import Executors
 from mesos_actor.actors.agent_parts.workload import Executor
 from mesos_actor.actors.composition import timer
@@ -35,6 +34,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import ExecutorUpdate, ShutdownYourself
 from mesos_actor.protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
 from mesos_actor.protocol.messages.scheduler import FromExecutor, ToExecutor
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 
 HEARTBEAT_TIMER = "executor-heartbeat"
 HEARTBEAT_US = 30 * 60 * SECOND_US

@@ -9,7 +9,6 @@ from mesos_actor.actors.agent_api.files import Files
 from mesos_actor.actors.agent_api.measurements import Measurements, container_status
 from mesos_actor.actors.agent_api.nested_containers import RECORDIO, NestedContainers
 from mesos_actor.actors.agent_api.view import AgentView, ExecutorView, FrameworkView, Reply
-from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.actors.gateway_parts.answers import (
     JSON,
     PROTOBUF,
@@ -27,7 +26,7 @@ from mesos_actor.actors.metrics.series import mesos_named
 from mesos_actor.actors.reservations.mesos_calls import operations_message
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.http import HttpRequest
-from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
 
 WAITS = ("WAIT_CONTAINER", "WAIT_NESTED_CONTAINER")
 NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"

@@ -28,7 +28,7 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import LOCAL, may_act_for
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from mesos_actor.protocol.senders import Sender
 
 SANDBOX = local("sandbox")
@@ -38,7 +38,6 @@ DEADLINE_US = 10_000_000
 """Timeout for a port's reply; after it, the request is dropped to make room for others."""
 MAX_READ_BYTES = 256 * 1024
 """Limit on the file data in one reply."""
-EXECUTOR_PRINCIPAL = "executor:"
 
 
 class UsageRow(msgspec.Struct, frozen=True, omit_defaults=True):

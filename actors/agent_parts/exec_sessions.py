@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.access.exec_audit import ExecAudit
 from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.actors.agent_parts.launches import as_user, with_mesos_environment
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
@@ -42,7 +41,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
 )
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.container import DOCKER

@@ -32,6 +32,7 @@ from mesos_actor.protocol.messages.values import (
     TaskReport,
     TaskSummary,
 )
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.limits import Total
 
@@ -244,6 +245,22 @@ class HostedFramework:
         return not self.runs and not self.executors
 
 
+class _HostAccess(Access):
+    """Among several teams, an executor's use of shared bounds counts for its owner's team. `owner_of` returns the
+    principal of a container's framework, or an empty one."""
+
+    def __init__(self, owner_of: Callable[[ContainerId], str]) -> None:
+        self._owner_of = owner_of
+        super().__init__()
+
+    def home_of(self, principal: str) -> str:
+        if principal.startswith(EXECUTOR_PRINCIPAL) and self.has_rivals:
+            owner = self._owner_of(ContainerId(principal.removeprefix(EXECUTOR_PRINCIPAL)))
+            if owner and not self.has(owner, "all"):
+                return super().home_of(owner)
+        return super().home_of(principal)
+
+
 class Workload:
     """All frameworks on this agent. `containers` holds the command tasks and executors not yet known to have ended."""
 
@@ -257,13 +274,18 @@ class Workload:
         #: The encoded size of each queued task that waits; only of those that arrived under an access table.
         self.queued_bytes: dict[tuple[FrameworkId, TaskId], int] = {}
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
-        self.access = Access()
+        self.access: Access = _HostAccess(self._owner_of)
         self.owners = SandboxOwners(self.access.home_of)
         self.relays = RelayBudget(self.access)
         self.counters = Counters()
         self.run_count = 0
         self.executor_count = 0
         self.ended = EndedTasks(max_completed_tasks)
+
+    def _owner_of(self, container_id: ContainerId) -> str:
+        entry = self.containers.get(container_id)
+        framework = None if entry is None else self.frameworks.get(entry.framework_id)
+        return "" if framework is None else framework.info.principal
 
     def run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
         framework = self.frameworks.get(framework_id)

@@ -7,7 +7,6 @@ import functools
 import socket
 from collections.abc import Callable, Mapping
 
-from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
 from mesos_actor.apps.gateway.http_server import Authenticate, HttpServer
@@ -18,7 +17,7 @@ from mesos_actor.protocol.ids import Address, Principal, local
 from mesos_actor.protocol.messages.agent_api import AbortResponse, AwaitDrain, HttpDrained, ResumeBody
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import HttpResponse
-from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
 

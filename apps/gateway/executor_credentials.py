@@ -9,11 +9,11 @@ from __future__ import annotations
 import hmac
 from collections.abc import Callable, Mapping
 
-from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL
 from mesos_actor.apps.gateway.http_connection import HttpConnection
 from mesos_actor.apps.gateway.http_server import Authenticate
 from mesos_actor.apps.gateway.socket_holders import SocketHolders
 from mesos_actor.protocol.ids import ContainerId, Principal
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.transport.security import Keys
 
 KeysOf = Callable[[ContainerId], list[Keys]]

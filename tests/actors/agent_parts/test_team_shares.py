@@ -14,7 +14,7 @@ from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_api.view import AgentView
 from mesos_actor.actors.agent_parts import retained_data
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
-from mesos_actor.actors.agent_parts.client_requests import EXECUTOR_PRINCIPAL, timed_team
+from mesos_actor.actors.agent_parts.client_requests import timed_team
 from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
 from mesos_actor.actors.framework import command_task
 from mesos_actor.actors.schedulers.specs import service_spec
@@ -25,6 +25,7 @@ from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import SimCluster
 from tests.actors.agent_api.http_scene import Owner
@@ -98,6 +99,7 @@ def test_a_teams_tasks_on_an_agent_are_limited_and_cost_others_no_rows(monkeypat
 
     containers = [EXECUTOR_PRINCIPAL + name for name in agent.workload.containers]
     assert [timed_team(agent.workload, Principal(name)) for name in (*containers, "ann")] == ["@lab", "@ads", "@ads"]
+    assert [agent.workload.access.home_of(name) for name in containers] == ["@lab", "@ads"]
     view = Mock(workload=agent.workload)
     assert len(AgentView.executors(view, Principal("ann"))) == view._row.call_count == 1
 

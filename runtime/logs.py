@@ -226,7 +226,7 @@ def _text_line(
     line = " ".join([clock, f"{level:<7}", f"{actor or '-':<13}", event, *words])
     for name, value in fields.items():
         if _long(value):
-            line += f"\n  {name}: " + str(value).replace("\n", "\n  ")
+            line += f"\n  {name}: " + "\n  ".join(map(_escaped, value.split("\n")))
     line = line.encode("utf-8", "backslashreplace").decode()
     return f"{_COLOURS[level]}{line}\033[0m\n" if colour and _COLOURS.get(level) else line + "\n"
 
@@ -238,7 +238,12 @@ def _long(value: Any) -> bool:
 def _word(value: Any) -> str:
     text = str(value)
     quoted = not text or not text.isprintable() or " " in text or '"' in text or "=" in text
-    return msgspec.json.encode(text.encode("utf-8", "backslashreplace").decode()).decode() if quoted else text
+    return _escaped(msgspec.json.encode(text.encode("utf-8", "backslashreplace").decode()).decode()) if quoted else text
+
+
+def _escaped(text: str) -> str:
+    """A client's text must not control the terminal of whoever reads the log."""
+    return text if text.isprintable() else "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in text)
 
 
 def _stamp(now_s: float) -> str:

@@ -86,7 +86,7 @@ def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
             hosts.setdefault(name, []).append(row["hostname"])
     for name, names in hosts.items():
         more = f" and {len(names) - MAX_HOSTS} more (see `agents --json`)" if len(names) > MAX_HOSTS else ""
-        note(printable(f"warning: {', '.join(sorted(names)[:MAX_HOSTS])}{more}: {UNENFORCED.get(name, name)}"))
+        note(f"warning: {', '.join(sorted(names)[:MAX_HOSTS])}{more}: {UNENFORCED.get(name, name)}")
 
 
 def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run: bool) -> None:
@@ -103,7 +103,7 @@ def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run
     access = Access(after)
     for row in frameworks:
         if problem := access.roles_error(row["principal"], row["roles"]):
-            note(printable(f"{row['name']} ({row['framework_id']}) keeps its tasks but can start none: {problem}"))
+            note(f"{row['name']} ({row['framework_id']}) keeps its tasks but can start none: {problem}")
     _warn_of_agents(cluster, after)
 
 

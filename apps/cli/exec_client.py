@@ -80,7 +80,8 @@ async def attach(client: Client, task_id: str, framework_id: str, interactive: b
         with _raw_terminal():
             status = await session.run(interactive)
     if keys.are_typed:
-        note(f"\ndetached; {task_id} runs on")
+        note("")
+        note(f"detached; {task_id} runs on")
     return 0 if keys.are_typed else status
 
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
-from mesos_actor.apps.cli.output import dropped_text, note, printable, size, truncated_text
+from mesos_actor.apps.cli.output import dropped_text, note, size, truncated_text
 from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.protocol.ids import is_sidecar
 from mesos_actor.runtime.client import Client, Row, blocking, find_task, new_id
@@ -36,7 +36,7 @@ def in_sandbox(
             if not or_newest or framework_id or not (tasks := await _tasks_of(client, task_id)):
                 raise
             task = max(tasks, key=lambda row: row["launched_us"])
-            note(printable(f"mesos-actor: this is {task['task_id']}, the newest task of {task_id}"))
+            note(f"mesos-actor: this is {task['task_id']}, the newest task of {task_id}")
         return await work(SandboxClient(client, task))
 
     return blocking(*connection, find)

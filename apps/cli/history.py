@@ -177,4 +177,4 @@ def trace(
     print(printable(f"trace {trace_id(row)}{row.cause and f', cause {row.cause}'}"), end="\n\n")
     print_rows([step | {"text": STEPS[step["name"]]} for step in steps], history_tables.steps(steps), False, "")
     if has_more:
-        note(printable(f"this is the newest launch of that id; see: mesos-actor history --task {task} -o wide"))
+        note(f"this is the newest launch of that id; see: mesos-actor history --task {task} -o wide")

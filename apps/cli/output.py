@@ -60,8 +60,9 @@ def fail(text: str, status: int = 1) -> NoReturn:
 
 
 def note(text: str) -> None:
-    """Print a line for the user on standard error, apart from machine-readable output."""
-    complain(text)
+    """Print a line for the user on standard error, apart from machine-readable output. It stays one line without
+    control characters, whatever a peer has put into `text`."""
+    complain(text and printable(" ".join(text.splitlines())))
 
 
 def joined(words: Iterable[str]) -> str:

@@ -166,7 +166,7 @@ def reservations(
 def _volumes(cluster: Cluster, host: str, **match: str) -> list[Row]:
     rows = _query(cluster, "volumes", host, **match)
     if silent := list({row["agent_id"]: row["hostname"] for row in rows if "resource" not in row}.values()):
-        note(printable(f"the volumes of {len(silent)} agents are not shown until they return: {', '.join(silent[:5])}"))
+        note(f"the volumes of {len(silent)} agents are not shown until they return: {', '.join(silent[:5])}")
     return [row for row in rows if "resource" in row]
 
 

@@ -51,6 +51,14 @@ def test_a_text_line_quotes_what_would_mislead() -> None:
     assert stream.getvalue().endswith('.250 warning master        task_lost task="t 1" agent=a-S1\n')
 
 
+def test_a_text_line_has_no_control_characters() -> None:
+    log, stream, _ = written()
+
+    log.event("info", "named", {"short": "a\x85", "long": "a\r\nb\a"})
+
+    assert stream.getvalue().endswith('short="a\\u0085"\n  long: a\\u000d\n  b\\u0007\n')
+
+
 def test_an_error_is_told_with_its_traceback() -> None:
     log, stream, _ = written()
 

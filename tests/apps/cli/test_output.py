@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from mesos_actor.apps.cli.output import Column, age, fail, print_object, print_rows
+from mesos_actor.apps.cli.output import Column, age, fail, note, print_object, print_rows
 
 COLUMNS = (Column("NAME", "name"), Column("COUNT", "count", right=True), Column("TAGS", "tags"))
 ROWS = [{"name": "a", "count": 5, "tags": ["x", "y"]}, {"name": "longer", "count": 12, "tags": []}]
@@ -17,6 +17,12 @@ def test_a_table_is_aligned(capsys: pytest.CaptureFixture[str]) -> None:
     print_rows(ROWS, COLUMNS, False, "none")
 
     assert capsys.readouterr().out == "NAME    COUNT  TAGS\na           5  x,y\nlonger     12  -\n"
+
+
+def test_a_note_is_one_line_without_control_characters(capsys: pytest.CaptureFixture[str]) -> None:
+    note("a\a\nb")
+
+    assert capsys.readouterr().err == "a? b\n"
 
 
 def test_json_is_all_there_is(capsys: pytest.CaptureFixture[str]) -> None:

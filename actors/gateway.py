@@ -20,6 +20,7 @@ from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
 from mesos_actor.actors.gateway_parts.mirroring.mirror_events import Event
 from mesos_actor.actors.gateway_parts.operator_api import OperatorApi
 from mesos_actor.actors.gateway_parts.orders import Orders
+from mesos_actor.actors.gateway_parts.sliced_reads import SlicedReads
 from mesos_actor.actors.gateway_parts.subscriptions.admission import Admission
 from mesos_actor.actors.gateway_parts.subscriptions.native_drivers import NativeDrivers
 from mesos_actor.actors.gateway_parts.subscriptions.scheduler_api import SchedulerApi
@@ -33,7 +34,7 @@ from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.protocol.senders import Sender
 
-PARTS = (Feed, Orders, EventStreams, Facts, Admission, Page, Polls)
+PARTS = (Feed, Orders, EventStreams, Facts, Admission, Page, Polls, SlicedReads)
 """The gateway's parts that have message handlers."""
 
 
@@ -61,18 +62,29 @@ class MasterGateway(Actor):
         self.admission = Admission(lambda: self.feed.leader, lambda name: self.feed.mirror.access.teammates(name))
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
-        operator_api = OperatorApi(self.facts, self.orders, self.streams)
+        self.reads = SlicedReads(lambda: self.feed.mirror.access, self.feed.mirror.from_copy)
+        operator_api = OperatorApi(self.facts, self.orders, self.streams, self.reads)
         self.page = Page(self.feed, self.orders, settings.page_files)
         self.routes = {
             **self.page.routes,
             "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER),
             **self.drivers.routes,
             "/api/v1": routes.Route(operator_api.on_request, routes.READWRITE),
-            **Endpoints(self.facts).routes,
+            **Endpoints(self.facts, self.reads).routes,
             **EndpointOrders(self.facts, operator_api).routes,
         }
         self._parts = Composition(
-            (self, self.feed, self.orders, self.streams, self.facts, self.admission, self.page, self.page.polls),
+            (
+                self,
+                self.feed,
+                self.orders,
+                self.streams,
+                self.facts,
+                self.admission,
+                self.page,
+                self.page.polls,
+                self.reads,
+            ),
             {**self.guards, Sender.ASKED: anybody},
         )
 
@@ -108,6 +120,7 @@ class MasterGateway(Actor):
     @handles(HttpGone, sender=Sender.PORT)
     def on_gone(self, ctx: Context, _sender: Address, message: HttpGone) -> None:
         self.streams.gone(message.exchange)
+        self.reads.gone(message.exchange)
         self.page.gone(message.exchange)
         self.scheduler_api.on_gone(ctx, message)
 

@@ -21,6 +21,7 @@ from mesos_actor.actors.agent_api.view import AgentView
 from mesos_actor.actors.gateway_parts.answers import STATUS_TEXTS
 from mesos_actor.actors.gateway_parts.process_endpoints import ProcessEndpoints
 from mesos_actor.actors.gateway_parts.routes import Route, dispatch
+from mesos_actor.actors.gateway_parts.sliced_reads import SlicedReads
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.mesos.errors import CallError
@@ -29,7 +30,7 @@ from mesos_actor.protocol.messages.http import HttpGone, HttpRequest
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.senders import Sender
 
-PARTS = (ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors)
+PARTS = (ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors, SlicedReads)
 """The parts that have message handlers, beside those of Agent."""
 READONLY, READWRITE = "mesos-agent-readonly", "mesos-agent-readwrite"
 
@@ -50,8 +51,9 @@ class HttpAgent(Agent):
         self._nested = NestedContainers(self.sessions, self.workload.access.home_of)
         self.tasks.exit_listeners.append(self._nested.on_container_exited)
         measurements = Measurements(view, self.reports, self.questions, self.conditions)
-        endpoints = AgentEndpoints(view, measurements)
-        operator_api = AgentOperatorApi(view, files, measurements, self._nested)
+        self._reads = SlicedReads(lambda: self.workload.access)
+        endpoints = AgentEndpoints(view, measurements, self._reads)
+        operator_api = AgentOperatorApi(view, files, measurements, self._nested, self._reads)
         process = ProcessEndpoints(view.flags, measurements.metrics, "slave", FAMILIES)
         for_clients = {
             **process.routes(READONLY),
@@ -73,7 +75,7 @@ class HttpAgent(Agent):
             self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False)
         self._streamed_routes = {path: route._replace(do=_refuse_stream) for path, route in self.routes.items()}
         self._streamed_routes["/api/v1"] = self.routes["/api/v1"]
-        return self._executor_api, files, measurements, self._nested, self._native
+        return self._executor_api, files, measurements, self._nested, self._native, self._reads
 
     def on_start(self, ctx: Context) -> None:
         self._view.started_us = ctx.now_us
@@ -97,6 +99,7 @@ class HttpAgent(Agent):
         self._executor_api.on_gone(ctx, message.exchange)
         self._nested.on_gone(ctx, message.exchange)
         self._files.on_gone(message.exchange)
+        self._reads.gone(message.exchange)
 
 
 def _refuse_stream(_ctx: Context, request: HttpRequest) -> None:

@@ -6,6 +6,7 @@ As `attacks.py`, with one master and an enforced access table. The attacking tea
 connections of each. `hoard` launches real tasks of custom executors with the largest labels and data, and acknowledges
 nothing; the master's memory must level off near `max_memory_bytes_per_team` (256 MiB). `queries` sends short
 requests. The attacks `http-*` go through the gateway, and the other team's calls to it are timed too.
+`http-state` hoards, and asks for the state of it all.
 """
 
 from __future__ import annotations
@@ -28,12 +29,14 @@ from costly_clients import PAUSE_S, Speaker
 from gateway import SCHEDULER, next_event
 from local_cluster import local_cluster, memory_mib, quiet
 
+from mesos_actor.actors.gateway_parts.answers import PROTOBUF
 from mesos_actor.apps.gateway.credentials import create_secret
 from mesos_actor.protocol.ids import ExecutorId, FrameworkId, OfferId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.scheduler import Accept, Offers, Subscribed, Suppress
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Filters, Launch, Task
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.team_limits import MAX_TASK_LABELS
 
 KEYS = ("eve0", "eve1", "eve2", "eve3")
 ROLES = (Role("lab"),)
@@ -62,7 +65,7 @@ def hoard(where: str, key_dir: str) -> None:
     """Launch tasks with the most labels for executors that never register."""
     speaker, framework, numbers = Speaker(where, key_dir), FrameworkId(""), itertools.count()
     speaker.subscribe(ROLES)
-    size, labels = Resources.of(cpus="0.01", mem=32), {f"{number:04}": "x" * 12 for number in range(1_000)}
+    size, labels = Resources.of(cpus="0.01", mem=32), {f"{number:04}": "x" * 12 for number in range(MAX_TASK_LABELS)}
     executor = ExecutorInfo(ExecutorId("e"), Command(("sleep", "99")), size, data=bytes(10_000))
     while True:
         for message in speaker.hear(1):
@@ -83,11 +86,11 @@ def queries(where: str, key_dir: str) -> None:
         speaker.say(Query(OperationId("q"), "status"))
 
 
-def post(where: str, key_dir: str, path: str, body: str, stream_id: str = "") -> http.client.HTTPResponse:
+def post(where: str, key_dir: str, path: str, body: str, **more: str) -> http.client.HTTPResponse:
     """Send a call with the secret in `key_dir`, on a new connection."""
     headers = {"Authorization": f"Bearer {Path(key_dir, 'secret').read_text()}", "Content-Type": "application/json"}
     connection = http.client.HTTPConnection(where, timeout=600)
-    connection.request("POST", path, body, headers | ({"Mesos-Stream-Id": stream_id} if stream_id else {}))
+    connection.request("POST", path, body, headers | {name.replace("_", "-"): more[name] for name in more})
     if (response := connection.getresponse()).status not in (200, 202, 503):
         sys.exit(f"{path}: {response.status} {response.read()!r}")
     return response
@@ -101,9 +104,16 @@ def _http_reconciles(count: int) -> Attack:
         body = json.dumps(call | {"reconcile": {"tasks": [{"task_id": {"value": f"t{n}"}} for n in range(count)]}})
         threading.Thread(target=lambda: all(iter(stream.read1, b""))).start()
         while True:
-            post(where, key_dir, SCHEDULER, body, stream.headers["Mesos-Stream-Id"]).read()
+            post(where, key_dir, SCHEDULER, body, Mesos_Stream_Id=stream.headers["Mesos-Stream-Id"]).read()
 
     return attack
+
+
+def http_state(where: str, key_dir: str) -> None:
+    """Hoard, and keep asking for the state in the encoding that takes longest."""
+    threading.Thread(target=hoard, args=(where, key_dir)).start()
+    while True:
+        post(where, key_dir, "/api/v1", '{"type": "GET_STATE"}', Accept=PROTOBUF, Accept_Encoding="gzip").read()
 
 
 def tell_http_waits(where: str, key_dir: str, seconds: float) -> None:
@@ -114,7 +124,10 @@ def tell_http_waits(where: str, key_dir: str, seconds: float) -> None:
         waits_s.append(time.monotonic() - began_s)
         time.sleep(attacks.ASK_EVERY_S)
     p50, p99 = (attacks.percentile(waits_s, share) * 1e3 for share in (0.5, 0.99))
-    print(f"    HTTP call {p50:.1f} ms, p99 {p99:.1f} ms (of {len(waits_s)})", flush=True)
+    print(
+        f"    HTTP call {p50:.1f} ms, p99 {p99:.1f} ms, longest {max(waits_s) * 1e3:.0f} ms (of {len(waits_s)})",
+        flush=True,
+    )
 
 
 def _with_all_keys(attack: Attack) -> Callable[[attacks.Scene], None]:
@@ -134,6 +147,7 @@ ATTACKS = {
     "queries": queries,
     "http-small": _http_reconciles(100),
     "http-large": _http_reconciles(10_000),
+    "http-state": http_state,
 }
 
 

@@ -7,10 +7,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredState
+from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredAgent, MirroredState
+from mesos_actor.actors.gateway_parts.pieces import ROW_COST, Steps, batches
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.messages.watching import AgentRow
 from mesos_actor.protocol.resources.operations import redacted
+
+COPY_COST = 64
+"""The cost of copying an agent or framework: see pieces.py."""
 
 
 def restricted_agent(access: Access, row: AgentRow, principal: str) -> AgentRow:
@@ -22,22 +26,32 @@ def restricted_agent(access: Access, row: AgentRow, principal: str) -> AgentRow:
     return replace(row, resource_state=replace(row.resource_state, total=total, finished=own))
 
 
-def restricted(state: MirroredState, principal: str) -> MirroredState:
-    """Return a copy of `state` with all agents, but only the principal's visible frameworks and roles."""
-    access, view = state.access, copy(state)
-    view.agents, view.frameworks, view.tasks, view.executors, view.offers, view.census = {}, {}, {}, {}, {}, {}
+def restricted(state: MirroredState, principal: str) -> Steps[MirroredState]:
+    """Return a copy of `state` with all agents, but only the principal's visible frameworks and roles. The copy is of
+    the moment of the first step, which only copies tables. Later steps build the indexes."""
+    access, view = copy(state.access), copy(state)
+    view.agents, view.tasks, view.executors, view.offers, view.census = {}, {}, {}, {}, {}
     view.weights = {role: weight for role, weight in state.weights.items() if access.may_see_role(principal, role)}
     view.quotas = {role: quota for role, quota in state.quotas.items() if access.may_see_role(principal, role)}
-    visible = {name: one for name, one in state.frameworks.items() if access.may_see(principal, one.row.info)}
-    for agent in state.agents.values():
-        answers = tuple(answer for answer in agent.row.answers if answer[0] in visible)
-        view.put_agent(restricted_agent(access, replace(agent.row, answers=answers), principal))
-    for framework in visible.values():
-        view.put_framework(framework.row)
-        for task in (*framework.tasks.values(), *framework.unreachable.values(), *framework.ended.values()):
-            view.put_task(task)
-        for executor in framework.executors.values():
+    visible = (one for one in state.frameworks.values() if access.may_see(principal, one.row.info))
+    view.frameworks = {one.row.framework_id: one.copy() for one in visible}
+    for row, described in [(agent.row, agent.described) for agent in state.agents.values()]:
+        shown = row if access.sees_all(principal) else restricted_agent(access, row, principal)
+        if len(answers := tuple(one for one in row.answers if one[0] in view.frameworks)) < len(row.answers):
+            shown = replace(shown, answers=answers)
+        agent = view.agents[row.agent_id] = MirroredAgent(shown)
+        if shown is row:
+            agent.described = described
+        yield COPY_COST
+    for framework in view.frameworks.values():
+        for batch, cost in batches(
+            [*framework.tasks.values(), *framework.unreachable.values(), *framework.ended.values()]
+        ):
+            view.index_tasks(batch)
+            yield cost
+        for executor in list(framework.executors.values()):
             view.put_executor(executor)
-        for offer in framework.offers.values():
+        for offer in list(framework.offers.values()):
             view.put_offer(offer)
+        yield COPY_COST + ROW_COST * (len(framework.executors) + len(framework.offers))
     return view

@@ -7,17 +7,12 @@ from mesos_actor.actors.agent_api.measurements import Measurements, container_st
 from mesos_actor.actors.agent_api.view import AgentView, ExecutorView, FrameworkView
 from mesos_actor.actors.gateway_parts.conversion.domains import domain_field
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.actors.gateway_parts.endpoint_json import (
-    attributes_json,
-    by_role,
-    encode,
-    full,
-    resources_json,
-    task_json,
-)
+from mesos_actor.actors.gateway_parts.endpoint_json import attributes_json, by_role, full, resources_json, task_json
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_words import AGENT_CAPABILITIES, is_multi_role
-from mesos_actor.actors.gateway_parts.process_endpoints import VERSION, answer_json
+from mesos_actor.actors.gateway_parts.pieces import Pieces, encode, json_list, json_object
+from mesos_actor.actors.gateway_parts.process_endpoints import VERSION, answer_json, answer_large_json
 from mesos_actor.actors.gateway_parts.routes import query_of
+from mesos_actor.actors.gateway_parts.sliced_reads import SlicedReads
 from mesos_actor.protocol.ids import node_of
 from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.resources.bundle import total
@@ -27,12 +22,16 @@ from mesos_actor.protocol.resources.operations import redacted
 class AgentEndpoints:
     """Answers with Mesos' fields in Mesos' order."""
 
-    def __init__(self, view: AgentView, measurements: Measurements) -> None:
+    def __init__(self, view: AgentView, measurements: Measurements, sliced: SlicedReads) -> None:
+        self._sliced = sliced
         self._view = view
         self._measurements = measurements
 
     def state(self, ctx: Context, request: HttpRequest) -> None:
-        """Answer `/state`."""
+        """Answer `/state`. Raises CallError."""
+        answer_large_json(ctx, request, self._sliced, self._state)
+
+    def _state(self, request: HttpRequest) -> Pieces:
         view, settings = self._view, self._view.settings
         frameworks = view.frameworks(request.principal)
         allocated = total([one.resources for one in view.running()])
@@ -60,13 +59,13 @@ class AgentEndpoints:
         if view.registration.connected:
             found["master_hostname"] = node_of(view.registration.master).removeprefix("tcp://").rpartition(":")[0]
         found["flags"] = view.flags(request)
-        found["frameworks"] = [self._framework(one) for one in frameworks if one.is_active]
-        found["completed_frameworks"] = [self._framework(one) for one in frameworks if not one.is_active]
-        answer_json(ctx, request, encode(found))
+        found["frameworks"] = json_list(self._framework(one) for one in frameworks if one.is_active)
+        found["completed_frameworks"] = json_list(self._framework(one) for one in frameworks if not one.is_active)
+        return json_object(found)
 
-    def _framework(self, framework: FrameworkView) -> Json:
+    def _framework(self, framework: FrameworkView) -> Pieces:
         info = framework.info
-        return {
+        found = {
             "id": framework.framework_id,
             "name": info.name,
             "user": info.user,
@@ -74,15 +73,18 @@ class AgentEndpoints:
             "checkpoint": True,
             "hostname": info.hostname,
             **({"roles": info.roles} if is_multi_role(info) else {"role": next(iter(info.roles), "*")}),
-            "executors": [self._executor(one) for one in framework.executors if one.is_running],
-            "completed_executors": [self._executor(one) for one in framework.executors if not one.is_running],
+            "executors": json_list(self._executor(one) for one in framework.executors if one.is_running),
+            "completed_executors": json_list(self._executor(one) for one in framework.executors if not one.is_running),
         }
+        return json_object(found)
 
-    def _executor(self, executor: ExecutorView) -> Json:
-        def tasks(*lists: str) -> list[Json]:
-            return [task_json(row, self._view.address) for name in lists for row in executor.tasks[name]]
+    def _executor(self, executor: ExecutorView) -> Pieces:
+        def tasks(*lists: str) -> Pieces:
+            return json_list(
+                encode(task_json(row, self._view.address)) for name in lists for row in executor.tasks[name]
+            )
 
-        return {
+        found = {
             "id": executor.executor_id,
             "name": executor.name,
             "source": executor.source,
@@ -95,6 +97,7 @@ class AgentEndpoints:
             "queued_tasks": tasks("queued"),
             "completed_tasks": tasks("completed", "terminated"),
         }
+        return json_object(found)
 
     def containers(self, ctx: Context, request: HttpRequest, with_status: bool = True) -> None:
         """Answer `/containers`, or without `with_status` `/monitor/statistics`. Raises CallError."""

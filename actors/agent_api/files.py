@@ -18,7 +18,7 @@ from mesos_actor.actors.agent_api.view import AgentView, Reply
 from mesos_actor.actors.agent_parts.client_requests import MAX_READ_BYTES, may_read
 from mesos_actor.actors.gateway_parts.answers import HTTP, STATUS_TEXTS, refuse
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.actors.gateway_parts.endpoint_json import encode
+from mesos_actor.actors.gateway_parts.pieces import encode
 from mesos_actor.actors.gateway_parts.process_endpoints import answer_json
 from mesos_actor.actors.gateway_parts.routes import query_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local

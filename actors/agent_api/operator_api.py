@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_api.files import Files
 from mesos_actor.actors.agent_api.measurements import Measurements, container_status
 from mesos_actor.actors.agent_api.nested_containers import RECORDIO, NestedContainers
-from mesos_actor.actors.agent_api.view import AgentView, ExecutorView, FrameworkView, Reply
+from mesos_actor.actors.agent_api.state_reads import STATE_CALLS, executor_ids, state_response
+from mesos_actor.actors.agent_api.view import AgentView, ExecutorView, Reply
 from mesos_actor.actors.gateway_parts.answers import (
     JSON,
     PROTOBUF,
@@ -20,8 +22,9 @@ from mesos_actor.actors.gateway_parts.answers import (
     check_post,
 )
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.actors.gateway_parts.operator_messages import framework_info, plain, task_message
+from mesos_actor.actors.gateway_parts.message_parts import PartWriter
 from mesos_actor.actors.gateway_parts.process_endpoints import VERSION
+from mesos_actor.actors.gateway_parts.sliced_reads import SlicedReads
 from mesos_actor.actors.metrics.series import mesos_named
 from mesos_actor.actors.reservations.mesos_calls import operations_message
 from mesos_actor.protocol.mesos.errors import CallError
@@ -31,28 +34,27 @@ from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
 WAITS = ("WAIT_CONTAINER", "WAIT_NESTED_CONTAINER")
 NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"
 """The answer of a Mesos agent without resource providers (src/resource_provider/daemon.cpp)."""
-TASK_LISTS = ("pending", "queued", "launched", "terminated", "completed")
 
 
 class AgentOperatorApi:
     """Decodes calls, and passes each to the part that answers it."""
 
-    def __init__(self, view: AgentView, files: Files, measurements: Measurements, nested: NestedContainers) -> None:
+    def __init__(
+        self, view: AgentView, files: Files, measurements: Measurements, nested: NestedContainers, sliced: SlicedReads
+    ) -> None:
+        self._view = view
+        self._sliced = sliced
         self._measurements = measurements
         self._nested = nested
         self._reads: dict[str, Callable[[HttpRequest], Json]] = {
             "GET_AGENT": lambda _: {"agent_info": view.agent_info()},
-            "GET_EXECUTORS": lambda request: _executors(view.executors(request.principal)),
             "GET_FLAGS": lambda request: {"flags": _pairs(view.flags(request))},
-            "GET_FRAMEWORKS": lambda request: _frameworks(view.frameworks(request.principal)),
             "GET_HEALTH": lambda _: {"healthy": True},
             "GET_LOGGING_LEVEL": lambda _: {"level": view.verbosity.level},
             "GET_OPERATIONS": lambda request: operations_message(
                 one for one in view.resources.record.finished if may_act_for(one.principal, request.principal)
             ),
             "GET_RESOURCE_PROVIDERS": lambda _: {},
-            "GET_STATE": lambda request: _state(view.frameworks(request.principal), view.address),
-            "GET_TASKS": lambda request: _tasks(view.executors(request.principal), view.address),
             "GET_VERSION": lambda _: {"version_info": VERSION},
         }
         self._deferred: dict[str, Callable[[Context, HttpRequest, Json, Reply], None]] = {
@@ -92,6 +94,9 @@ class AgentOperatorApi:
 
         if kind in self._reads:
             reply(ctx, self._reads[kind](request))
+        elif kind in STATE_CALLS:
+            build = partial(state_response, self._view, PartWriter(media_type), kind, request.principal)
+            self._sliced.answer(ctx, request, build, media_type)
         elif kind in self._deferred:
             self._deferred[kind](ctx, request, payload, reply)
         elif kind.endswith("_RESOURCE_PROVIDER_CONFIG"):
@@ -108,7 +113,7 @@ class AgentOperatorApi:
         def then(ctx: Context, measured: list[tuple[ExecutorView, Json]]) -> None:
             containers = [
                 {
-                    **_ids(executor),
+                    **executor_ids(executor),
                     "executor_name": executor.name,
                     "container_id": {"value": executor.container_id},
                     "container_status": container_status(executor),
@@ -123,40 +128,3 @@ class AgentOperatorApi:
 
 def _pairs(values: Mapping[str, object]) -> list[Json]:
     return [{"name": name, "value": value} for name, value in values.items()]
-
-
-def _ids(executor: ExecutorView) -> Json:
-    return {"framework_id": {"value": executor.framework_id}, "executor_id": {"value": executor.executor_id}}
-
-
-def _tasks(executors: list[ExecutorView], address: str) -> Json:
-    return {
-        f"{name}_tasks": [task_message(row, address) for one in executors for row in one.tasks[name]]
-        for name in TASK_LISTS
-    }
-
-
-def _executors(executors: list[ExecutorView]) -> Json:
-    found: Json = {"executors": [], "completed_executors": []}
-    for one in executors:
-        kind = {"type": "CUSTOM"} if one.is_custom else {"name": one.name, "source": one.source}
-        info = {**_ids(one), **kind, "resources": plain(one.own_resources, one.role)}
-        found["executors" if one.is_running else "completed_executors"].append({"executor_info": info})
-    return found
-
-
-def _frameworks(frameworks: list[FrameworkView]) -> Json:
-    found: Json = {"frameworks": [], "completed_frameworks": []}
-    for one in frameworks:
-        info = framework_info(one.framework_id, one.info)
-        found["frameworks" if one.is_active else "completed_frameworks"].append({"framework_info": info})
-    return found
-
-
-def _state(frameworks: list[FrameworkView], address: str) -> Json:
-    executors = [executor for framework in frameworks for executor in framework.executors]
-    return {
-        "get_tasks": _tasks(executors, address),
-        "get_executors": _executors(executors),
-        "get_frameworks": _frameworks(frameworks),
-    }

@@ -34,6 +34,7 @@ from mesos_actor.actors.gateway_parts.mirroring.mirrored_words import (
     transitions,
     used_by,
 )
+from mesos_actor.actors.gateway_parts.pieces import Pieces, encode, json_list, json_object
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.watching import ExecutorRow, OfferRow, TaskRow
 from mesos_actor.protocol.resources import ranges
@@ -50,13 +51,6 @@ SCALARS: tuple[str, ...] = ("disk", "mem", "gpus", "cpus")
 """Resources that every resource object lists, even with the amount 0."""
 COUNTED = ("STAGING", "STARTING", "RUNNING", "KILLING", "FINISHED", "KILLED", "FAILED", "LOST", "ERROR", "UNREACHABLE")
 """Task states that summaries count."""
-
-encode = msgspec.json.Encoder().encode
-
-
-def listed(parts: Iterable[bytes]) -> list[msgspec.Raw]:
-    """Return encoded values as a list that `encode` copies unchanged."""
-    return list(map(msgspec.Raw, parts))
 
 
 def more(one: bytes, others: Json) -> bytes:
@@ -253,8 +247,8 @@ class EndpointJson:
         """Encode a task."""
         return self.tasks.text(row.number, row)
 
-    def framework(self, framework: MirroredFramework, reader: Principal) -> Json:
-        """Describe a framework for `/state`, as `reader` may see it."""
+    def framework(self, framework: MirroredFramework, reader: Principal) -> Pieces:
+        """Encode a framework for `/state`, as `reader` may see it."""
         row, used, offered = framework.row, used_by(framework), offered_by(framework)
         summary = framework_summary(framework, used, offered)
         summary["user"] = row.info.user
@@ -272,16 +266,16 @@ class EndpointJson:
         else:
             summary["role"] = row.info.roles[0]
         summary |= {
-            "tasks": listed(map(self.task, framework.tasks.values())),
-            "unreachable_tasks": listed(map(self.task, framework.unreachable.values())),
-            "completed_tasks": listed(map(self.task, framework.ended.values())),
-            "offers": listed(map(self.offers.text, framework.offers, framework.offers.values())),
-            "executors": [executor_json(executor) for executor in executors_for(framework, reader)],
+            "tasks": json_list(map(self.task, framework.tasks.values())),
+            "unreachable_tasks": json_list(map(self.task, framework.unreachable.values())),
+            "completed_tasks": json_list(map(self.task, framework.ended.values())),
+            "offers": json_list(map(self.offers.text, framework.offers, framework.offers.values())),
+            "executors": json_list(encode(executor_json(one)) for one in executors_for(framework, reader)),
             "offer_constraints": {},
         }
         if row.info.labels:
             summary["labels"] = labels_json(row.info.labels)
-        return summary
+        return json_object(summary)
 
 
 def labels_json(labels: Mapping[str, str]) -> list[Json]:

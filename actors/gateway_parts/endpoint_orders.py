@@ -11,10 +11,10 @@ from urllib.parse import parse_qsl
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.answers import JSON, READERS, WrongMethod
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.actors.gateway_parts.endpoint_json import encode
 from mesos_actor.actors.gateway_parts.facts import Facts
 from mesos_actor.actors.gateway_parts.host_json import schedule_json
 from mesos_actor.actors.gateway_parts.operator_api import OperatorApi
+from mesos_actor.actors.gateway_parts.pieces import encode
 from mesos_actor.actors.gateway_parts.process_endpoints import answer_json
 from mesos_actor.actors.gateway_parts.quota_calls import quota_status
 from mesos_actor.actors.gateway_parts.routes import READWRITE, Route

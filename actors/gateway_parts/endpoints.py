@@ -7,7 +7,7 @@ Mesos.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from mesos_actor.actors.actor import Context
@@ -16,9 +16,7 @@ from mesos_actor.actors.gateway_parts.endpoint_json import (
     EndpointJson,
     agent_in_full,
     agent_json,
-    encode,
     framework_summary,
-    listed,
     more,
     recovered_agent_json,
     states_json,
@@ -35,9 +33,11 @@ from mesos_actor.actors.gateway_parts.mirroring.mirrored_words import (
     used_by,
 )
 from mesos_actor.actors.gateway_parts.operator_reads import held_by_role, roles_of, weight_of
-from mesos_actor.actors.gateway_parts.process_endpoints import VERSION, ProcessEndpoints, answer_json
+from mesos_actor.actors.gateway_parts.pieces import Pieces, batches, encode, json_list, json_object
+from mesos_actor.actors.gateway_parts.process_endpoints import VERSION, ProcessEndpoints, answer_json, answer_large_json
 from mesos_actor.actors.gateway_parts.quota_calls import numbers
 from mesos_actor.actors.gateway_parts.routes import READONLY, READWRITE, Route, query_of
+from mesos_actor.actors.gateway_parts.sliced_reads import SlicedReads
 from mesos_actor.actors.sharing.consumption import consumption
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.mesos.errors import CallError
@@ -54,23 +54,33 @@ TASK_LIMIT = 100
 class Endpoints:
     """Routes and handlers of the read-only endpoints."""
 
-    def __init__(self, facts: Facts) -> None:
+    def __init__(self, facts: Facts, sliced: SlicedReads) -> None:
+        self._sliced = sliced
         self._facts = facts
         self._json = EndpointJson(facts.mirror)
         self.routes = {
             **ProcessEndpoints(facts.flags, facts.measure, "master", FAMILIES).routes(READONLY),
             "/logging/toggle": Route(facts.verbosity.toggle, READWRITE, of_master=False),
             "/redirect": Route(self._redirect, realm="", exact=True),
-            "/state": Route(self._state),
-            "/state-summary": Route(self._state_summary),
-            "/slaves": Route(self._slaves),
-            "/frameworks": Route(self._frameworks),
-            "/tasks": Route(self._tasks),
-            "/roles": Route(self._roles),
+            "/state": self._large(self._state),
+            "/state-summary": self._large(self._state_summary),
+            "/slaves": self._large(self._slaves),
+            "/frameworks": self._large(self._frameworks),
+            "/tasks": self._large(self._tasks),
+            "/roles": self._large(self._roles),
             "/maintenance/status": Route(self._maintenance),
             "/files/debug": Route(lambda ctx, request: answer_json(ctx, request, b"{}"), of_master=False),
             **{f"/files/{name}": Route(_no_file, of_master=False) for name in ("browse", "read", "download")},
         }
+
+    def _large(self, build: Callable[[HttpRequest], Pieces]) -> Route:
+        """The route of an endpoint whose answer grows with the cluster. `build` must be a generator function."""
+
+        def do(ctx: Context, request: HttpRequest) -> None:
+            self._facts.check_known()
+            answer_large_json(ctx, request, self._sliced, build)
+
+        return Route(do)
 
     # -- who is asked -------------------------------------------------------------------------------------------------
 
@@ -108,10 +118,9 @@ class Endpoints:
         self._facts.check_known()
         answer_json(ctx, request, encode(cluster_status_json(self._facts.state)))
 
-    def _state(self, ctx: Context, request: HttpRequest) -> None:
-        self._facts.check_known()
-        self._json.tasks.keep(self._facts.state.tasks)
-        self._json.offers.keep(self._facts.state.offers)
+    def _state(self, request: HttpRequest) -> Pieces:
+        yield from self._json.tasks.keep(self._facts.state.tasks)
+        yield from self._json.offers.keep(self._facts.state.offers)
         agents, (frameworks, completed) = self._agents(), self._known_frameworks()
         master, version = self._facts.master(request.here), VERSION
         active = self._census()["active"]
@@ -131,17 +140,16 @@ class Endpoints:
             "flags": self._facts.flags(request),
         }
         found = {
-            "slaves": listed(map(agent_json, agents)),
+            "slaves": json_list(map(agent_json, agents)),
             "recovered_slaves": self._recovered(),
-            "frameworks": [self._json.framework(one, request.principal) for one in frameworks],
-            "completed_frameworks": [self._json.framework(one, request.principal) for one in completed],
+            "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
+            "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
             "orphan_tasks": (),
             "unregistered_frameworks": (),
         }
-        answer_json(ctx, request, encode(about | found))
+        yield from json_object(about | found)
 
-    def _state_summary(self, ctx: Context, request: HttpRequest) -> None:
-        self._facts.check_known()
+    def _state_summary(self, request: HttpRequest) -> Pieces:
         frameworks, _ = self._known_frameworks()
         on_agents: dict[str, set[str]] = {}
         with_agents: dict[str, set[AgentId]] = {}
@@ -161,50 +169,50 @@ class Endpoints:
             )
             for agent in self._agents()
         )
-        summaries = [
+        summaries = (
             framework_summary(one, used_by(one), offered_by(one))
             | states_json(one.states)
             | {"slave_ids": sorted(with_agents[one.row.framework_id])}
             for one in frameworks
-        ]
+        )
         hostname = self._facts.master(request.here)["hostname"]
-        found = {"hostname": hostname, "slaves": listed(slaves), "frameworks": summaries}
-        answer_json(ctx, request, encode(found))
+        found = {"hostname": hostname, "slaves": json_list(slaves), "frameworks": json_list(map(encode, summaries))}
+        yield from json_object(found)
 
-    def _slaves(self, ctx: Context, request: HttpRequest) -> None:
-        self._facts.check_known()
+    def _slaves(self, request: HttpRequest) -> Pieces:
         wanted = query_of(request).get("slave_id")
         agents = [agent for agent in self._agents() if wanted in (None, agent.row.agent_id)]
         recovered = [one for one in self._recovered() if wanted in (None, one["id"])]
-        found = {"slaves": listed(map(agent_in_full, agents)), "recovered_slaves": recovered}
-        answer_json(ctx, request, encode(found))
+        found = {"slaves": json_list(map(agent_in_full, agents)), "recovered_slaves": recovered}
+        yield from json_object(found)
 
-    def _frameworks(self, ctx: Context, request: HttpRequest) -> None:
-        self._facts.check_known()
+    def _frameworks(self, request: HttpRequest) -> Pieces:
         frameworks, completed = self._known_frameworks(query_of(request).get("framework_id"))
         found = {
-            "frameworks": [self._json.framework(one, request.principal) for one in frameworks],
-            "completed_frameworks": [self._json.framework(one, request.principal) for one in completed],
+            "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
+            "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
             "unregistered_frameworks": (),
         }
-        answer_json(ctx, request, encode(found))
+        yield from json_object(found)
 
-    def _tasks(self, ctx: Context, request: HttpRequest) -> None:
-        self._facts.check_known()
+    def _tasks(self, request: HttpRequest) -> Pieces:
         query = query_of(request)
         framework_id, task_id = query.get("framework_id"), query.get("task_id")
-        rows = [
-            row
-            for row in self._facts.state.tasks.values()
-            if framework_id in (None, row.framework_id) and task_id in (None, row.task_id)
-        ]
-        rows.sort(key=_first_status_us, reverse=query.get("order") != "asc")
+        rows: list[TaskRow] = []
+        times_us: list[int] = []
+        for batch, cost in batches(list(self._facts.state.tasks.values())):
+            found = [
+                row for row in batch if framework_id in (None, row.framework_id) and task_id in (None, row.task_id)
+            ]
+            rows += found
+            times_us += map(_first_status_us, found)
+            yield cost
+        order = sorted(range(len(rows)), key=times_us.__getitem__, reverse=query.get("order") != "asc")
         limit, offset = _number(query.get("limit"), TASK_LIMIT), max(0, _number(query.get("offset"), 0))
-        shown = rows[offset : offset + limit] if limit >= 0 else rows[offset:]
-        answer_json(ctx, request, encode({"tasks": listed(map(self._json.task, shown))}))
+        shown = order[offset : offset + limit] if limit >= 0 else order[offset:]
+        yield from json_object({"tasks": json_list(self._json.task(rows[at]) for at in shown)})
 
-    def _roles(self, ctx: Context, request: HttpRequest) -> None:
-        self._facts.check_known()
+    def _roles(self, request: HttpRequest) -> Pieces:
         state = self._facts.state
         held, reserved = held_by_role(state), _reserved(agent.row.total for agent in self._agents())
         none = (Resources(), Resources())
@@ -226,7 +234,7 @@ class Endpoints:
                     "frameworks": frameworks,
                 }
             )
-        answer_json(ctx, request, encode({"roles": found}))
+        yield encode({"roles": found})
 
 
 def _no_file(ctx: Context, request: HttpRequest) -> None:

@@ -31,8 +31,10 @@ from mesos_actor.actors.gateway_parts.operator_messages import (
     task_message,
     time_info,
 )
+from mesos_actor.actors.gateway_parts.pieces import Pieces, gathered
 from mesos_actor.protocol.mesos.codec import record
-from mesos_actor.protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
+from mesos_actor.protocol.mesos.recordio import record_head
+from mesos_actor.protocol.messages.http import HttpChunks, HttpResponse
 from mesos_actor.protocol.messages.watching import FrameworkRow
 
 HEARTBEAT_US = 15 * SECOND_US
@@ -43,6 +45,14 @@ all: --max_operator_event_stream_subscribers)."""
 MAX_TEAM_STREAMS = 50
 """Among several teams, at this limit a team's new stream closes its oldest. Each stream costs a write for each event,
 for which no team is paused."""
+MAX_HELD_BYTES = 16 << 20
+"""A stream ends if more events arrive while its first record is encoded."""
+
+
+class _Held:
+    def __init__(self) -> None:
+        self.records: list[bytes] = []
+        self.size_bytes = 0
 
 
 class EventStreams:
@@ -52,22 +62,25 @@ class EventStreams:
         self._mirror = mirror
         self._principals: dict[int, str] = {}
         self._access_digest = ""
+        #: The records that wait for their stream's first one.
+        self._held: dict[int, _Held] = {}
         self.open: dict[int, PartWriter] = {}
         """The encoder of each open stream, by exchange, oldest first."""
 
-    def begin(self, ctx: Context, request: HttpRequest, writer: PartWriter, state: bytes) -> None:
-        """Open a stream. `state` is the encoded GetState to which later events apply."""
-        if team := self._mirror.access.timed_team(request.principal):
+    def begin(self, ctx: Context, exchange: int, principal: str, writer: PartWriter, state: Pieces) -> Pieces:
+        """Open a stream, and return its first record. `state` is the GetState to which later events apply. They are
+        held until `send_first`."""
+        if team := self._mirror.access.timed_team(principal):
             own = [one for one, name in self._principals.items() if self._mirror.access.timed_team(name) == team]
             if len(own) >= MAX_TEAM_STREAMS:
                 self._end(ctx, own[0])
         if len(self.open) >= MAX_STREAMS:
-            teams = {one: self._mirror.access.home_of(principal) for one, principal in self._principals.items()}
+            teams = {one: self._mirror.access.home_of(name) for one, name in self._principals.items()}
             ((largest, _),) = Counter(teams.values()).most_common(1)
             self._end(ctx, next(one for one, home in teams.items() if home == largest))
         self._end_outdated(ctx)
-        exchange = request.exchange
-        self._principals[exchange] = request.principal
+        self._principals[exchange] = principal
+        self._held[exchange] = _Held()
         if not self.open:
             ctx.set_timer("listeners", HEARTBEAT_US)
         self.open[exchange] = writer
@@ -75,12 +88,27 @@ class EventStreams:
         subscribed = writer.joined(
             "master.Event.Subscribed", {"get_state": state}, heartbeat_interval_seconds=HEARTBEAT_US / SECOND_US
         )
-        first = writer.joined("master.Event", {"subscribed": subscribed}, type="SUBSCRIBED")
-        ctx.send(HTTP, HttpChunks(exchange, (record(first), record(_heartbeat(writer)))))
+        return _record(writer.joined("master.Event", {"subscribed": subscribed}, type="SUBSCRIBED"))
+
+    def send_first(self, exchange: int, ctx: Context, first: bytes, blocks: tuple[bytes, ...]) -> None:
+        """Send the first record (whole or in blocks) and the held events, unless the stream has ended."""
+        if (held := self._held.pop(exchange, None)) is not None:
+            chunks = (first, record(_heartbeat(self.open[exchange])), *held.records)
+            ctx.send(HTTP, HttpChunks(exchange, tuple(filter(None, chunks)), blocks=blocks))
+
+    def _send(self, ctx: Context, exchange: int, records: tuple[bytes, ...]) -> None:
+        if (held := self._held.get(exchange)) is None:
+            ctx.send(HTTP, HttpChunks(exchange, records))
+            return
+        held.records += records
+        held.size_bytes += sum(map(len, records))
+        if held.size_bytes > MAX_HELD_BYTES:
+            self._end(ctx, exchange)
 
     def gone(self, exchange: int) -> None:
         """Forget the stream of a client that has disconnected."""
         self.open.pop(exchange, None)
+        self._held.pop(exchange, None)
         self._principals.pop(exchange, None)
 
     def _end(self, ctx: Context, exchange: int) -> None:
@@ -90,8 +118,8 @@ class EventStreams:
     @timer("listeners")
     def heartbeat(self, ctx: Context, _rest: str) -> None:
         """Send HEARTBEAT on every stream."""
-        for exchange, writer in self.open.items():
-            ctx.send(HTTP, HttpChunks(exchange, (record(_heartbeat(writer)),)))
+        for exchange, writer in list(self.open.items()):
+            self._send(ctx, exchange, (record(_heartbeat(writer)),))
         if self.open:
             ctx.set_timer("listeners", HEARTBEAT_US)
 
@@ -106,14 +134,14 @@ class EventStreams:
                 self._end(ctx, exchange)
             return
         chunks: dict[tuple[str, str | None], tuple[bytes, ...]] = {}
-        for exchange, writer in self.open.items():
+        for exchange, writer in list(self.open.items()):
             reader = None if self._mirror.access.sees_all(self._principals[exchange]) else self._principals[exchange]
             key = (writer.media_type, reader)
             if key not in chunks:
                 told = (self._message(event, reader) for event in events if self._is_visible(event, reader))
                 chunks[key] = tuple(record(writer.write("master.Event", one)) for one in told if one is not None)
             if chunks[key]:
-                ctx.send(HTTP, HttpChunks(exchange, chunks[key]))
+                self._send(ctx, exchange, chunks[key])
 
     def _end_outdated(self, ctx: Context) -> None:
         """Close all streams if the access table has changed: their initial states no longer match their events."""
@@ -159,6 +187,12 @@ class EventStreams:
                 info = framework_info(row.framework_id, row.info)
                 return {"type": "FRAMEWORK_REMOVED", "framework_removed": {"framework_info": info}}
         return None  # includes agents that became unreachable or gone
+
+
+def _record(pieces: Pieces) -> Pieces:
+    blocks = yield from gathered(pieces)
+    yield record_head(sum(map(len, blocks)))
+    yield from blocks
 
 
 def _framework(row: FrameworkRow) -> Json:

@@ -6,9 +6,18 @@ A list of 10,000 agents is concatenated from cached encodings, so only changed a
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from itertools import chain
 from typing import Any
 
 from mesos_actor.actors.gateway_parts.answers import JSON, WRITERS
+from mesos_actor.actors.gateway_parts.pieces import (
+    STEP_COST,
+    Pieces,
+    Steps,
+    concatenated,
+    gathered,
+    json_list,
+)
 from mesos_actor.protocol.mesos.schema import message
 
 BYTES = 2
@@ -22,21 +31,39 @@ class PartWriter:
         self.media_type = media_type
         self.write: Callable[[str, dict[str, Any]], bytes] = WRITERS[media_type]
 
-    def joined(self, kind: str, parts: Mapping[str, bytes | Iterable[bytes]], **simple: Any) -> bytes:
-        """Encode message type `kind` from the plain values `simple` and the encoded messages or lists `parts`."""
-        fields = message(kind).by_name
-        if self.media_type != JSON:
-            found = [self.write(kind, simple)]
-            for name, part in parts.items():
-                tag = _varint(fields[name].number << 3 | BYTES)
-                for one in (part,) if isinstance(part, bytes) else part:
-                    found += (tag, _varint(len(one)), one)
-            return b"".join(found)
-        written = {name: self.write(kind, {name: value})[1:-1] for name, value in simple.items()}
+    def joined(self, kind: str, parts: Mapping[str, Pieces], **simple: Any) -> Pieces:
+        """Encode message type `kind` from the plain values `simple` and the messages `parts`."""
+        if self.media_type == JSON:
+            yield from self._object(kind, parts, simple)
+            return
+        yield self.write(kind, simple)
         for name, part in parts.items():
-            value = part if isinstance(part, bytes) else b"[" + b",".join(part) + b"]"
-            written[name] = b'"%b":%b' % (name.encode(), value)
-        return b"{" + b",".join(written[name] for name in fields if name in written) + b"}"
+            blocks = yield from gathered(part)
+            yield _tag(kind, name) + _varint(sum(map(len, blocks)))
+            yield from blocks
+
+    def lists(self, kind: str, parts: Mapping[str, Iterable[bytes]]) -> Pieces:
+        """Encode message type `kind` from its lists of encoded messages."""
+        if self.media_type == JSON:
+            return self._object(kind, {name: json_list(items) for name, items in parts.items()}, {})
+        return chain.from_iterable(concatenated(_tagged(_tag(kind, name), items)) for name, items in parts.items())
+
+    def _object(self, kind: str, parts: Mapping[str, Pieces], simple: Mapping[str, Any]) -> Pieces:
+        def field(name: str) -> bytes | Pieces:
+            if name in simple:
+                return self.write(kind, {name: simple[name]})[1:-1]
+            return chain((b'"%b":' % name.encode(),), parts[name])
+
+        names = (name for name in message(kind).by_name if name in parts or name in simple)
+        return chain((b"{",), concatenated(map(field, names), b","), (b"}",))
+
+
+def _tag(kind: str, name: str) -> bytes:
+    return _varint(message(kind).by_name[name].number << 3 | BYTES)
+
+
+def _tagged(tag: bytes, items: Iterable[bytes]) -> Iterable[bytes]:
+    return (b"".join((tag, _varint(len(one)), one)) for one in items)
 
 
 def _varint(value: int) -> bytes:
@@ -61,13 +88,16 @@ class KeptTexts:
         kept = self._kept.get(key)
         return kept[1] if kept is not None and kept[0] is row else self._write(row)
 
-    def keep(self, table: Mapping[Any, Any]) -> None:
+    def keep(self, table: Mapping[Any, Any]) -> Steps[None]:
         """Encode new and changed rows and evict removed ones. Caching stops at `max_bytes`."""
-        before, now, size = self._kept, {}, 0
+        before, now, size, cost = self._kept, {}, 0, 0
         for key, row in table.items():
             kept = before.get(key)
             if kept is None or kept[0] is not row:
                 kept = (row, self._write(row))
+                if (cost := cost + len(kept[1])) >= STEP_COST:
+                    yield cost
+                    cost = 0
             now[key] = kept
             size += len(kept[1])
             if size > self._max_bytes:

@@ -23,10 +23,11 @@ from mesos_actor.actors.gateway_parts.facts import Facts
 from mesos_actor.actors.gateway_parts.host_calls import HOST_CALLS, host_order
 from mesos_actor.actors.gateway_parts.host_json import cluster_status_json, schedule_json
 from mesos_actor.actors.gateway_parts.message_parts import PartWriter
-from mesos_actor.actors.gateway_parts.operator_reads import OperatorReads, roles_message, weights_message
+from mesos_actor.actors.gateway_parts.operator_reads import OperatorReads, weights_message
 from mesos_actor.actors.gateway_parts.orders import Orders
 from mesos_actor.actors.gateway_parts.process_endpoints import VERSION
 from mesos_actor.actors.gateway_parts.quota_calls import QUOTA_CALLS, quota_order, quota_status
+from mesos_actor.actors.gateway_parts.sliced_reads import SlicedReads
 from mesos_actor.actors.metrics.series import mesos_named
 from mesos_actor.actors.reservations.mesos_calls import OPERATOR_CALLS, operations_message, resource_order
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Role, role_error
@@ -44,10 +45,11 @@ Do = Callable[[Context, HttpRequest, Json], None]
 class OperatorApi:
     """Handles the calls of the operator API."""
 
-    def __init__(self, facts: Facts, orders: Orders, streams: EventStreams) -> None:
+    def __init__(self, facts: Facts, orders: Orders, streams: EventStreams, sliced: SlicedReads) -> None:
         self._facts = facts
         self._orders = orders
         self._streams = streams
+        self._sliced = sliced
         self._reads: dict[str, OperatorReads] = {}
         """By media type."""
         self._simple: dict[str, Callable[[HttpRequest], Json]] = {
@@ -58,7 +60,6 @@ class OperatorApi:
             },
             "GET_LOGGING_LEVEL": lambda _request: {"level": facts.verbosity.level},
             "GET_MASTER": lambda request: facts.master_message(request.here),
-            "GET_ROLES": lambda _request: roles_message(facts.state),
             "GET_WEIGHTS": lambda _request: weights_message(facts.state),
             "GET_MAINTENANCE_STATUS": lambda _request: {"status": cluster_status_json(facts.state)},
             "GET_MAINTENANCE_SCHEDULE": lambda _request: {"schedule": schedule_json(facts.state)},
@@ -91,7 +92,6 @@ class OperatorApi:
         media_type = accepted_kind(request)
         if kind in (
             "GET_OPERATIONS",
-            "GET_ROLES",
             "GET_WEIGHTS",
             "GET_QUOTA",
             "GET_MAINTENANCE_STATUS",
@@ -106,7 +106,7 @@ class OperatorApi:
         if kind not in reads.calls:
             raise CallError(501, "501 Not Implemented.")
         self._facts.check_known()
-        answer_data(ctx, request, reads.response(kind, request.principal), media_type)
+        self._sliced.answer(ctx, request, partial(reads.response, kind, request.principal), media_type)
 
     def _reads_in(self, media_type: str) -> OperatorReads:
         if media_type not in self._reads:
@@ -115,7 +115,13 @@ class OperatorApi:
 
     def _subscribe(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
         reads = self._reads_in(accepted_kind(request))
-        self._streams.begin(ctx, request, reads.writer, reads.state(request.principal))
+        exchange, principal = request.exchange, request.principal
+        self._sliced.run(
+            ctx,
+            request,
+            lambda ctx: self._streams.begin(ctx, exchange, principal, reads.writer, reads.state(principal)),
+            partial(self._streams.send_first, exchange),
+        )
 
     def _get_metrics(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
         media_type = accepted_kind(request)

@@ -17,17 +17,19 @@ from mesos_actor.actors.gateway_parts.operator_messages import (
     plain,
     task_message,
 )
+from mesos_actor.actors.gateway_parts.pieces import Pieces
 from mesos_actor.protocol.ids import Principal, Role
 from mesos_actor.protocol.messages.watching import TaskRow
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
 
 GETS = "master.Response.Get"
+STATE_PARTS = ("GET_AGENTS", "GET_TASKS", "GET_FRAMEWORKS", "GET_EXECUTORS")
 MAX_KEPT_BYTES = 24 << 20
 """Size of the cache of encoded tasks, about 1 kB each, for each media type."""
 
 
 class OperatorReads:
-    """Encodes the responses to read calls in one media type."""
+    """Encodes the responses to read calls in one media type. They read the mirror only once they are iterated."""
 
     def __init__(self, mirror: Mirror, writer: PartWriter) -> None:
         self._mirror = mirror
@@ -35,24 +37,28 @@ class OperatorReads:
         self._tasks = KeptTexts(
             lambda row: writer.write("Task", task_message(row, mirror.state.address_of(row))), MAX_KEPT_BYTES
         )
-        self.calls: dict[str, Callable[[Principal], bytes]] = {
+        self.calls: dict[str, Callable[[Principal], Pieces]] = {
             "GET_STATE": self.state,
             "GET_AGENTS": lambda _reader: self.agents(),
             "GET_TASKS": lambda _reader: self.tasks(),
             "GET_FRAMEWORKS": lambda _reader: self.frameworks(),
             "GET_EXECUTORS": self.executors,
+            "GET_ROLES": lambda _reader: self.roles(),
         }
 
-    def response(self, kind: str, reader: Principal) -> bytes:
+    def response(self, kind: str, reader: Principal) -> Pieces:
         """Return the Response to the call `kind`, a key of `calls`."""
         return self.writer.joined("master.Response", {kind.lower(): self.calls[kind](reader)}, type=kind)
 
-    def state(self, reader: Principal) -> bytes:
+    def state(self, reader: Principal) -> Pieces:
         """A GetState: agents, tasks, frameworks and executors."""
-        parts = {name.lower(): call(reader) for name, call in self.calls.items() if name != "GET_STATE"}
-        return self.writer.joined(f"{GETS}State", parts)
+        return self.writer.joined(f"{GETS}State", {name.lower(): self.calls[name](reader) for name in STATE_PARTS})
 
-    def agents(self) -> bytes:
+    def roles(self) -> Pieces:
+        """A GetRoles."""
+        yield self.writer.write(f"{GETS}Roles", roles_message(self._mirror.state))
+
+    def agents(self) -> Pieces:
         """A GetAgents."""
         agents = self._mirror.state.agents.values()
         recovered = (agent_info(agent.row) for agent in agents if agent.row.state == RECOVERING)
@@ -60,7 +66,7 @@ class OperatorReads:
             "agents": (self._agent(agent) for agent in agents if is_listed(agent.row)),
             "recovered_agents": (self.writer.write("AgentInfo", info) for info in recovered),
         }
-        return self.writer.joined(f"{GETS}Agents", parts)
+        yield from self.writer.lists(f"{GETS}Agents", parts)
 
     def _agent(self, agent: MirroredAgent) -> bytes:
         made = agent.made.get(self.writer.media_type)
@@ -69,35 +75,40 @@ class OperatorReads:
             agent.made[self.writer.media_type] = made
         return made
 
-    def tasks(self) -> bytes:
+    def tasks(self) -> Pieces:
         """A GetTasks."""
         state = self._mirror.state
-        self._tasks.keep(state.tasks)
+        yield from self._tasks.keep(state.tasks)
         frameworks = state.frameworks.values()
         parts = {
             "tasks": self._written(row for framework in frameworks for row in framework.tasks.values()),
             "unreachable_tasks": self._written(row for one in frameworks for row in one.unreachable.values()),
             "completed_tasks": self._written(row for framework in frameworks for row in framework.ended.values()),
         }
-        return self.writer.joined(f"{GETS}Tasks", parts)
+        yield from self.writer.lists(f"{GETS}Tasks", parts)
 
     def _written(self, rows: Iterable[TaskRow]) -> Iterable[bytes]:
         return (self._tasks.text(row.number, row) for row in rows)
 
-    def frameworks(self) -> bytes:
+    def frameworks(self) -> Pieces:
         """A GetFrameworks."""
         state = self._mirror.state
-        parts: dict[str, list[bytes]] = {"frameworks": [], "completed_frameworks": []}
-        for framework in state.frameworks.values():
-            message = self.writer.write(f"{GETS}Frameworks.Framework", framework_message(framework, state.agents))
-            parts["completed_frameworks" if framework.row.unregistered_us else "frameworks"].append(message)
-        return self.writer.joined(f"{GETS}Frameworks", parts)
 
-    def executors(self, reader: Principal) -> bytes:
+        def written(is_completed: bool) -> Iterable[bytes]:
+            found = (one for one in state.frameworks.values() if bool(one.row.unregistered_us) == is_completed)
+            return (
+                self.writer.write(f"{GETS}Frameworks.Framework", framework_message(one, state.agents)) for one in found
+            )
+
+        yield from self.writer.lists(
+            f"{GETS}Frameworks", {"frameworks": written(False), "completed_frameworks": written(True)}
+        )
+
+    def executors(self, reader: Principal) -> Pieces:
         """A GetExecutors."""
         rows = (row for one in self._mirror.state.frameworks.values() for row in executors_for(one, reader))
         written = (self.writer.write(f"{GETS}Executors.Executor", executor_message(row)) for row in rows)
-        return self.writer.joined(f"{GETS}Executors", {"executors": written})
+        yield from self.writer.lists(f"{GETS}Executors", {"executors": written})
 
 
 def roles_of(state: MirroredState) -> dict[Role, list[str]]:

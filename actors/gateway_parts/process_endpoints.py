@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from itertools import chain
 from typing import Any
+
+from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.answers import answer, answer_data
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.actors.gateway_parts.endpoint_json import encode
 from mesos_actor.actors.gateway_parts.metrics import Family, exposition
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_words import MESOS_VERSION
+from mesos_actor.actors.gateway_parts.pieces import Pieces, encode
 from mesos_actor.actors.gateway_parts.routes import Route, query_of
+from mesos_actor.actors.gateway_parts.sliced_reads import SlicedReads
 from mesos_actor.actors.gateway_parts.verbosity import DURATION
 from mesos_actor.actors.metrics.series import Metrics, mesos_named
 from mesos_actor.protocol.mesos.errors import CallError
@@ -27,6 +31,8 @@ VERSION: Json = {
 """The mesos.v1.VersionInfo. Clients select features by the version; the build time is not recorded."""
 CALLBACK = re.compile(r"[\w.$\[\]]{0,100}")
 """Valid JSONP callbacks: a function name only, so that no code can be injected."""
+NO_CALLBACK = "'jsonp' is not the name of a function"
+JSONP = "text/javascript"
 OPEN_METRICS = "application/openmetrics-text"
 
 Measure = Callable[[Context, int, Callable[[Context, Metrics], None]], None]
@@ -39,9 +45,22 @@ def answer_json(ctx: Context, request: HttpRequest, data: bytes) -> None:
     if name is None:
         answer_data(ctx, request, data)
     elif CALLBACK.fullmatch(name):
-        answer_data(ctx, request, b"%b(%b)" % (name.encode(), data), "text/javascript")
+        answer_data(ctx, request, b"%b(%b)" % (name.encode(), data), JSONP)
     else:
-        answer(ctx, request, 400, "'jsonp' is not the name of a function")  # not raised: some callers answer later
+        answer(ctx, request, 400, NO_CALLBACK)  # not raised: some callers answer later
+
+
+def answer_large_json(
+    ctx: Context, request: HttpRequest, sliced: SlicedReads, build: Callable[[HttpRequest], Pieces]
+) -> None:
+    """Like `answer_json`, with the pieces of `build(request)`. Raises CallError."""
+    name, waiting = query_of(request).get("jsonp"), replace(request, body=b"")
+    if name is None:
+        sliced.answer(ctx, request, lambda: build(waiting))
+    elif CALLBACK.fullmatch(name):
+        sliced.answer(ctx, request, lambda: chain((f"{name}(".encode(),), build(waiting), (b")",)), JSONP)
+    else:
+        raise CallError(400, NO_CALLBACK)
 
 
 class ProcessEndpoints:

@@ -12,13 +12,15 @@ import re
 import socket
 import zlib
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Protocol, cast
 from urllib.parse import unquote
 
 import httptools
 
+from mesos_actor.apps.gateway.block_writer import BlockWriter
 from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.paced_input import InputTurns, PacedInput
 from mesos_actor.protocol.ids import Principal
@@ -127,6 +129,7 @@ class HttpConnection(PacedInput):
         self._date = date
         self._parser: Any = httptools.HttpRequestParser(self)
         self._loop = asyncio.get_running_loop()
+        self._output = cast(BlockWriter, None)
         self.here = ""
         self.peer: tuple[str, int] = ("", 0)
         self._reading: Request | None = None
@@ -144,12 +147,13 @@ class HttpConnection(PacedInput):
     def buffered_bytes(self) -> int:
         """Memory held by unanswered requests and unread responses."""
         reading = len(self.unparsed) + (0 if self._reading is None else self._reading.size_bytes)
-        return reading + self._waiting_bytes + self.transport.get_write_buffer_size()
+        return reading + self._waiting_bytes + self._output.unsent_bytes
 
     # -- asyncio ----------------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
+        self._output = BlockWriter(self.transport)
         self._owner.opened(self)
         own, peer = transport.get_extra_info("sockname"), transport.get_extra_info("peername")
         if isinstance(own, tuple) and isinstance(peer, tuple):
@@ -165,6 +169,12 @@ class HttpConnection(PacedInput):
         self._over()
         self._owner.closed(self)
         self._parser = None
+
+    def pause_writing(self) -> None:
+        self._output.set_full(True)
+
+    def resume_writing(self) -> None:
+        self._output.set_full(False)
 
     def eof_received(self) -> bool:
         # A native driver exits without waiting for the response to its TEARDOWN, which may still be queued.
@@ -297,16 +307,27 @@ class HttpConnection(PacedInput):
         request.exchange = self._owner.begin(self, request)
         request.body.clear()
 
-    def respond(self, status: int, headers: Headers, body: bytes, more: bool) -> None:
-        """Send the response to the current request; with `more`, start a streamed response."""
+    def respond(self, status: int, headers: Headers, body: bytes, more: bool, blocks: Sequence[bytes] = ()) -> None:
+        """Send the response to the current request; with `more`, start a streamed response. See HttpResponse."""
         request = self._current
         if request is None or self.transport.is_closing():
             return
-        if not more and len(body) >= MIN_GZIP_BYTES and _takes_gzip(request):
-            body, headers = _packed(body), (*headers, ("Content-Encoding", "gzip"))
+        if more or not (blocks or len(body) >= MIN_GZIP_BYTES) or not _takes_gzip(request):
+            self._respond(request, status, headers, body, more, blocks)
+            return
+        send = partial(self._respond, request, status, (*headers, ("Content-Encoding", "gzip")))
+        if blocks:
+            self._output.pack(blocks, GZIP_LEVEL, partial(send, b"", False))
+            self._owner.grown(self)
+        else:
+            send(_packed(body), False, ())
+
+    def _respond(
+        self, request: Request, status: int, headers: Headers, body: bytes, more: bool, blocks: Sequence[bytes]
+    ) -> None:
         lines = [f"HTTP/1.1 {status} {PHRASES.get(status, '')}", f"Date: {self._date()}"]
         if not more:
-            lines.append(f"Content-Length: {len(body)}")
+            lines.append(f"Content-Length: {len(body) + sum(map(len, blocks))}")
         elif request.version != "1.0":
             lines.append("Transfer-Encoding: chunked")
         lines += [f"{name}: {value}" for name, value in headers]
@@ -324,6 +345,8 @@ class HttpConnection(PacedInput):
             return
         if request.method == "HEAD":
             self.transport.write(head)
+        elif blocks:
+            self._output.write_blocks((head, *blocks))
         elif len(body) <= MAX_JOINED_BYTES:
             self.transport.write(head + body)
         else:
@@ -331,27 +354,31 @@ class HttpConnection(PacedInput):
             # Without the view, asyncio makes one more copy of the part that it cannot send immediately.
             self.transport.write(memoryview(body))
         self._owner.grown(self)
-        self._answered(request)
+        self._output.when_written(partial(self._answered, request))
 
-    def write(self, chunks: Iterable[bytes], last: bool) -> None:
-        """Continue the streamed response with one write; each item becomes one HTTP chunk."""
+    def write(self, chunks: Iterable[bytes], last: bool, blocks: Sequence[bytes] = ()) -> None:
+        """Continue the streamed response with one write; each item becomes one HTTP chunk. See HttpChunks."""
         request = self._current
         if request is None or not self._streams or self.transport.is_closing():
             return
+        if blocks_bytes := sum(map(len, blocks)):
+            self._output.write_blocks(
+                blocks if request.version == "1.0" else (b"%x\r\n" % blocks_bytes, *blocks, b"\r\n")
+            )
         if request.version == "1.0":
             data = b"".join(chunks)
         else:
             data = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks if chunk)
             data += b"0\r\n\r\n" if last else b""
-        self.transport.write(data)
-        self._snapshot_bytes = self._snapshot_bytes or len(data)
+        self._output.write(data)
+        self._snapshot_bytes = self._snapshot_bytes or blocks_bytes + len(data)
         self._owner.grown(self)
-        if self.transport.get_write_buffer_size() > MAX_UNREAD_BYTES + self._snapshot_bytes:
+        if self._output.unsent_bytes > MAX_UNREAD_BYTES + self._snapshot_bytes:
             self.transport.abort()
         elif last:
             self._streams = False
             request.keep_alive = False  # Mesos closes after a stream
-            self._answered(request)
+            self._output.when_written(partial(self._answered, request))
 
     def _answered(self, request: Request) -> None:
         self._current = None
@@ -383,6 +410,8 @@ class HttpConnection(PacedInput):
 
     def _over(self) -> None:
         self._forget_deadline()
+        if self._output is not None:
+            self._output.discard()
         current, self._current = self._current, None
         self._streams = False
         if self._waiting and self._queue is not None:

@@ -120,13 +120,13 @@ class HttpServer:
             if connection is not None:
                 if not message.more:
                     del self._connections[message.exchange]
-                connection.respond(message.status, message.headers, message.body, message.more)
+                connection.respond(message.status, message.headers, message.body, message.more, message.blocks)
         elif isinstance(message, HttpChunks):
             connection = self._connections.get(message.exchange)
             if connection is not None:
                 if message.last:
                     del self._connections[message.exchange]
-                connection.write(message.chunks, message.last)
+                connection.write(message.chunks, message.last, message.blocks)
         elif isinstance(message, PauseTeam) and self._queue is not None:
             self._queue.pause(message.team, message.pause_us / 1e6)
 

@@ -103,7 +103,8 @@ class FakeHttp(AnsweringPort):
         if exchange is None:
             return
         if isinstance(message, HttpResponse):
-            exchange.status, exchange.body, exchange.is_open = message.status, message.body, message.more
+            exchange.status, exchange.is_open = message.status, message.more
+            exchange.body = message.body + b"".join(message.blocks)
         elif isinstance(message, HttpChunks):
             exchange.chunks += message.chunks
             exchange.is_open = not message.last

@@ -7,8 +7,10 @@ whenever that agent or framework changes.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Any
 
+from mesos_actor.actors.gateway_parts.pieces import ROW_COST, Steps, batches
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
 from mesos_actor.protocol.messages.quotas import Quota
@@ -25,6 +27,8 @@ from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
+ALLOCATED = "allocated"
+"""The key in `made` of the result of `Holder.sum_up`."""
 
 
 class Holder:
@@ -44,13 +48,20 @@ class Holder:
 
     def allocated(self) -> dict[Role, Resources]:
         """Return the resources of tasks and executors, by allocation role."""
-        held: dict[Role, list[Resources]] = {}
-        for task in self.tasks.values():
-            if task.state not in TERMINAL:
-                held.setdefault(task.role, []).append(task.resources)
-        for executor in self.executors.values():
-            held.setdefault(executor.role, []).append(executor.resources)
-        return _sums(held)
+        known: dict[Role, Resources] | None = self.made.get(ALLOCATED)
+        return _allocated(self.tasks.values(), self.executors.values()) if known is None else known
+
+    def sum_up(self) -> Steps[None]:
+        """Compute `allocated` step by step, and cache it. The holder must not change meanwhile."""
+        if ALLOCATED in self.made:
+            return
+        held = {role: [resources] for role, resources in _allocated((), self.executors.values()).items()}
+        for batch, cost in batches(list(self.tasks.values())):
+            for role, resources in _allocated(batch, ()).items():
+                held.setdefault(role, []).append(resources)
+            yield cost
+        self.made[ALLOCATED] = _sums(held)
+        yield ROW_COST * (1 + len(self.executors))
 
     def offered(self) -> dict[Role, Resources]:
         """Return the offered resources, by role."""
@@ -58,6 +69,16 @@ class Holder:
         for offer in self.offers.values():
             held.setdefault(offer.role, []).append(offer.resources)
         return _sums(held)
+
+
+def _allocated(tasks: Iterable[TaskRow], executors: Iterable[ExecutorRow]) -> dict[Role, Resources]:
+    held: dict[Role, list[Resources]] = {}
+    for task in tasks:
+        if task.state not in TERMINAL:
+            held.setdefault(task.role, []).append(task.resources)
+    for executor in executors:
+        held.setdefault(executor.role, []).append(executor.resources)
+    return _sums(held)
 
 
 def _sums(held: dict[Role, list[Resources]]) -> dict[Role, Resources]:
@@ -73,7 +94,7 @@ class MirroredAgent(Holder):
         super().__init__()
         self.row = row
         self.described: dict[str, Any] = {}
-        """Cache of values derived from `row` alone, cleared when the row changes."""
+        """Cache of values derived from `row` alone. Copies of the agent share it, so a new row gets a new one."""
 
 
 class MirroredFramework(Holder):
@@ -88,6 +109,13 @@ class MirroredFramework(Holder):
         """Tasks on unreachable agents."""
         self.ended: dict[int, TaskRow] = {}
         """The most recent tasks whose terminal update was acknowledged."""
+
+    def copy(self) -> MirroredFramework:
+        """Return a copy that later changes do not affect."""
+        made = MirroredFramework(self.row)
+        made.tasks, made.unreachable, made.ended = self.tasks.copy(), self.unreachable.copy(), self.ended.copy()
+        made.executors, made.offers, made.states = self.executors.copy(), self.offers.copy(), self.states.copy()
+        return made
 
     def group(self, place: str) -> dict[int, TaskRow]:
         """Return the table for tasks with this `place`."""
@@ -128,7 +156,7 @@ class MirroredState:
         else:
             known.row = row
             known.made.clear()
-            known.described.clear()
+            known.described = {}
 
     def address_of(self, task: TaskRow) -> str:
         """Return the address of the task's agent; empty if the agent is forgotten."""
@@ -153,16 +181,21 @@ class MirroredState:
     def put_task(self, row: TaskRow) -> None:
         """Insert or replace a task. Its framework must be known."""
         self.drop_task(row.number)
-        self.tasks[row.number] = row
-        framework, agent = self.frameworks[row.framework_id], self.agents.get(row.agent_id)
+        framework = self.frameworks[row.framework_id]
         framework.group(row.place)[row.number] = row
         framework.states[row.state] += 1
         framework.made.clear()
-        if agent is not None:
-            if not row.place:
-                agent.tasks[row.number] = row
-            agent.states[row.state] += 1
-            agent.made.clear()
+        self.index_tasks((row,))
+
+    def index_tasks(self, rows: Iterable[TaskRow]) -> None:
+        """Enter tasks that only their frameworks have yet."""
+        for row in rows:
+            self.tasks[row.number] = row
+            if (agent := self.agents.get(row.agent_id)) is not None:
+                if not row.place:
+                    agent.tasks[row.number] = row
+                agent.states[row.state] += 1
+                agent.made.clear()
 
     def drop_task(self, number: int) -> None:
         row = self.tasks.pop(number, None)

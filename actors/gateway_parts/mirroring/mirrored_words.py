@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.gateway_parts.conversion.translation import REASONS
 from mesos_actor.actors.gateway_parts.mirroring.mirror_events import Transition
-from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import Holder, MirroredFramework
+from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import ALLOCATED, Holder, MirroredFramework
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
@@ -118,6 +118,8 @@ def transitions(history: Sequence[Transition]) -> list[Transition]:
 
 def used_by(holder: Holder) -> Resources:
     """Return the total resources of the holder's tasks and executors."""
+    if ALLOCATED in holder.made:
+        return _sum(list(holder.allocated().values()))
     used = [task.resources for task in holder.tasks.values() if task.state not in TERMINAL]
     return _sum(used + [executor.resources for executor in holder.executors.values()])
 

@@ -1,0 +1,126 @@
+"""Among several teams, large answers are built in slices, so that no team's read stops the process for the others.
+
+Teams take turns by slices. A team's reads run one after the other, so it has at most one unfinished answer in memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.gateway_parts.answers import HTTP, JSON
+from mesos_actor.actors.gateway_parts.pieces import Pieces, finished, gathered
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.mesos.errors import CallError
+from mesos_actor.protocol.messages.http import HttpRequest, HttpResponse
+
+SLICE_COST = 48 << 10
+"""The work of one slice (see pieces.py): under 10 ms."""
+GAP_US = 1_000
+"""The time between two slices, in which other requests can take several iterations of the loop."""
+MAX_READS_PER_TEAM = 256
+"""Limit on a team's unanswered reads. A further one gets 503."""
+MAX_JOINED_BYTES = 1 << 20
+"""A longer answer stays in blocks, which the HTTP server compresses and writes one by one."""
+TIMER = "read-slice"
+
+Begin = Callable[[Context], Pieces]
+"""Starts a read. Its pieces must not depend on state that later messages change."""
+Finish = Callable[[Context, bytes, tuple[bytes, ...]], None]
+"""Sends an answer, which is either whole or in blocks."""
+
+
+class _Read(NamedTuple):
+    principal: Principal
+    begin: Begin
+    finish: Finish
+
+
+class _TeamReads:
+    """One team's reads by exchange, oldest first, and the progress of the oldest."""
+
+    def __init__(self) -> None:
+        self.reads: dict[int, _Read] = {}
+        self.pieces: Pieces | None = None
+        self.blocks: list[bytes] = []
+
+
+class SlicedReads:
+    """Runs reads. `from_copy` wraps the pieces of a principal's sliced read, to give them a state that is constant."""
+
+    def __init__(
+        self, access: Callable[[], Access], from_copy: Callable[[Principal, Pieces], Pieces] = lambda _, pieces: pieces
+    ) -> None:
+        self._access = access
+        self._from_copy = from_copy
+        #: in the order of their turns
+        self._teams: dict[str, _TeamReads] = {}
+
+    def answer(self, ctx: Context, request: HttpRequest, build: Callable[[], Pieces], kind: str = JSON) -> None:
+        """Answer with the pieces of `build()`, of the media type `kind`. Raises CallError as `run` does."""
+        exchange = request.exchange
+
+        def finish(ctx: Context, body: bytes, blocks: tuple[bytes, ...]) -> None:
+            ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", kind),), body, blocks=blocks))
+
+        self.run(ctx, request, lambda _ctx: build(), finish)
+
+    def run(self, ctx: Context, request: HttpRequest, begin: Begin, finish: Finish) -> None:
+        """Run a read: at once if it is short, or unless there are several teams. Raises CallError (503) if the team has
+        too many."""
+        access = self._access()
+        if access.team_count < 2:
+            finish(ctx, b"".join(finished(gathered(begin(ctx)))), ())
+            return
+        name = access.home_of(request.principal)
+        team = self._teams.setdefault(name, _TeamReads())
+        if len(team.reads) >= MAX_READS_PER_TEAM:
+            raise CallError(503, f"Your team has {MAX_READS_PER_TEAM} unanswered requests for the state; wait for one")
+        team.reads[request.exchange] = _Read(request.principal, begin, finish)
+        if len(team.reads) == 1:
+            self._slice(ctx, name)
+            if list(self._teams) == [name]:  # otherwise the timer runs already, and a new one would delay the others
+                ctx.set_timer(TIMER, GAP_US)
+
+    def gone(self, exchange: int) -> None:
+        """Forget the read of a client that has disconnected."""
+        for name, team in self._teams.items():
+            if exchange in team.reads:
+                self._forget(name, exchange)
+                return
+
+    @timer(TIMER)
+    def on_timer(self, ctx: Context, _rest: str) -> None:
+        """Run a slice of the team that has waited longest."""
+        if self._teams:
+            self._slice(ctx, next(iter(self._teams)))
+        if self._teams:
+            ctx.set_timer(TIMER, GAP_US)
+
+    def _slice(self, ctx: Context, name: str) -> None:
+        team = self._teams[name] = self._teams.pop(name)
+        exchange, read = next(iter(team.reads.items()))
+        if team.pieces is None:
+            team.pieces = self._from_copy(read.principal, read.begin(ctx))
+        cost = 0
+        for piece in team.pieces:
+            if isinstance(piece, bytes):
+                team.blocks.append(piece)
+            elif (cost := cost + piece) >= SLICE_COST:
+                return
+        if sum(map(len, team.blocks)) > MAX_JOINED_BYTES:
+            read.finish(ctx, b"", tuple(team.blocks))
+        else:
+            read.finish(ctx, b"".join(team.blocks), ())
+        self._forget(name, exchange)
+
+    def _forget(self, name: str, exchange: int) -> None:
+        team = self._teams[name]
+        if exchange == next(iter(team.reads)):
+            team.pieces, team.blocks = None, []
+        del team.reads[exchange]
+        if not team.reads:
+            del self._teams[name]

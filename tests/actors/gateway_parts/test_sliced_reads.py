@@ -1,0 +1,144 @@
+"""Large answers among several teams: built in slices, from the state of one moment."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.actors.gateway_parts import event_streams, pieces, sliced_reads
+from mesos_actor.actors.gateway_parts.answers import JSON, PROTOBUF
+from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredState
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, Role, TaskId
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable
+from mesos_actor.protocol.messages.http import HttpChunks, HttpResponse
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.watching import Changes, FrameworkRow, TaskRow
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
+from tests.actors.agent_api.http_scene import Scene, on_executor, sleeper
+from tests.actors.gateway_cluster import Cluster
+
+LAB, EVE, TASKS = FrameworkId("lab-1"), Principal("eve"), 20
+TABLE = AccessTable((AccessRule(EVE, roles=(Role("lab"),)), AccessRule("alice", roles=(Role("ads"),))), enforced=True)
+
+
+@pytest.fixture(autouse=True)
+def small_slices() -> Iterator[None]:
+    """A slice encodes about three tasks."""
+    with patch.object(pieces, "STEP_COST", 64), patch.object(sliced_reads, "SLICE_COST", 1_000):
+        yield
+
+
+def task(number: int) -> TaskRow:
+    history = ((number, "STAGING", "", ""),)
+    ids = LAB, TaskId(f"t{number}"), AgentId("a"), Role("lab")
+    return TaskRow(number, *ids, TaskState.STAGING, Resources.of(mem=1), history)
+
+
+def state_of(cluster: Cluster) -> MirroredState:
+    return cluster.gateway.feed.mirror.state
+
+
+def gateway() -> Cluster:
+    """A gateway among teams, whose mirror has eve's tasks."""
+    state = state_of(cluster := Cluster())
+    cluster.leads = False
+    state.access.load(TABLE)
+    state.put_framework(FrameworkRow(LAB, FrameworkInfo("x", roles=(Role("lab"),), principal=EVE)))
+    for number in range(TASKS):
+        state.put_task(task(number))
+    return cluster
+
+
+def begin(cluster: Cluster, what: str, principal: str = EVE, accept: str = JSON) -> int:
+    if what.startswith("/"):
+        return cluster.begin(what, principal=principal)
+    body = json.dumps({"type": what}).encode()
+    return cluster.begin("/api/v1", body, "POST", principal, content_type=JSON, accept=accept)
+
+
+def run_slices(cluster: Cluster) -> int:
+    """Run all slices, and return their number."""
+    count = 0
+    while cluster.timers.pop(sliced_reads.TIMER, None):
+        cluster._turn("on_timer", sliced_reads.TIMER)
+        count += 1
+    return count
+
+
+def answers(cluster: Cluster) -> dict[int, HttpResponse]:
+    return {one.exchange: one for one in cluster.to_http if isinstance(one, HttpResponse)}
+
+
+def change(cluster: Cluster, *added: TaskRow, removed: tuple[int, ...] = ()) -> None:
+    mirror = cluster.gateway.feed.mirror
+    changes = Changes(mirror.question.operation_id, mirror.term, 0, tasks=added, no_tasks=removed)
+    cluster._turn("_tell", mirror.take(changes))
+
+
+@pytest.mark.parametrize("accept", [JSON, PROTOBUF])
+@pytest.mark.parametrize("what", ["GET_STATE", "/state?jsonp=f", "/tasks?order=asc"])
+def test_a_large_answer_takes_many_slices_and_shows_the_moment_of_its_start(what: str, accept: str) -> None:
+    alone = gateway()
+    state_of(alone).access.load(AccessTable())
+    exchange = begin(alone, what, accept=accept)
+    cluster = gateway()
+    with patch.object(sliced_reads, "MAX_JOINED_BYTES", 100):
+        begin(cluster, what, accept=accept)
+        change(cluster, task(TASKS), removed=(TASKS - 1,))
+        assert run_slices(cluster) > 2
+
+    assert b"".join(answers(cluster)[exchange].blocks) == answers(alone)[exchange].body != b""
+
+
+def test_teams_take_turns_and_one_teams_reads_wait_for_each_other() -> None:
+    cluster = gateway()
+    first, gone, second = (begin(cluster, "GET_STATE") for _ in range(3))
+    others = begin(cluster, "GET_STATE", "alice")
+    cluster.hang_up(gone)
+    with patch.object(sliced_reads, "MAX_READS_PER_TEAM", 2):
+        refused = begin(cluster, "GET_STATE")
+    run_slices(cluster)
+
+    found = [(exchange, one.status) for exchange, one in answers(cluster).items() if exchange != refused]
+    assert (found, answers(cluster)[refused].status) == ([(others, 200), (first, 200), (second, 200)], 503)
+    assert LAB.encode() not in answers(cluster)[others].body
+
+
+def test_events_wait_for_the_snapshot_of_their_stream() -> None:
+    cluster = gateway()
+    exchange = begin(cluster, "SUBSCRIBE")
+    change(cluster, task(TASKS))
+    assert not any(isinstance(one, HttpChunks) for one in cluster.to_http)
+    run_slices(cluster)
+
+    first, *others = cluster.told(exchange)
+    assert len(first["subscribed"]["get_state"]["get_tasks"]["tasks"]) == TASKS
+    assert [one["type"] for one in others] == ["HEARTBEAT", "TASK_ADDED"]
+
+
+def test_a_stream_ends_if_too_many_events_wait_for_its_snapshot() -> None:
+    cluster = gateway()
+    exchange = begin(cluster, "SUBSCRIBE")
+    change(cluster, replace(task(TASKS), labels={"a": "x" * 1_000}))
+    with patch.object(event_streams, "MAX_HELD_BYTES", 1_000):
+        change(cluster, task(TASKS + 1))
+    run_slices(cluster)
+
+    assert [one for one in cluster.to_http if isinstance(one, HttpChunks)] == [HttpChunks(exchange, last=True)]
+
+
+def test_an_agent_builds_its_state_in_slices_too() -> None:
+    scene = Scene(sleeper("a"), sleeper("b"), on_executor("c", "e"))
+    whole = scene.call("GET_STATE").body, scene.get("/state", "alice").body
+    scene.agent.actor.workload.access.load(TABLE)
+    with patch.object(sliced_reads, "GAP_US", 100_000):
+        exchanges = scene.call("GET_STATE"), scene.get("/state", "alice")
+        assert [one.status for one in exchanges] == [0, 0]
+        scene.sim.run(3)
+
+    assert tuple(one.body for one in exchanges) == whole

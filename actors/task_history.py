@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from mesos_actor.protocol.ids import UpdateId
 from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
 from mesos_actor.protocol.task_state import TaskState
 
@@ -62,3 +63,10 @@ def brief(history: Sequence[Change]) -> tuple[Change, ...]:
     if len(history) > BRIEF_CHANGES:
         history = (history[0], *history[1 - BRIEF_CHANGES :])
     return tuple((at, state, reason, text[:BRIEF_TEXT]) for at, state, reason, text in history)
+
+
+def covers_update(known: UpdateId, update_id: UpdateId) -> bool:
+    """Whether this update is `known` or an earlier one of the same launch."""
+    run, _, number = update_id.rpartition(":")
+    known_run, _, known_number = known.rpartition(":")
+    return run == known_run and number.isdecimal() and known_number.isdecimal() and int(number) <= int(known_number)

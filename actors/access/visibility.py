@@ -6,18 +6,19 @@ needs no code of its own if its rows name their framework or role, and its texts
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, TypeVar
+from collections.abc import Collection, Iterable
+from functools import cached_property
+from operator import attrgetter
+from typing import Any
 
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.protocol.access import DEFAULT_ROLE
 from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.events import ROLE_EVENT_KINDS
+from mesos_actor.protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 Row = dict[str, Any]
-Known = TypeVar("Known", bound=FrameworkEntry | FrameworkRecord)
 
 
 class Viewer:
@@ -28,26 +29,40 @@ class Viewer:
         self.sees_all = cluster.access.sees_all(principal)
         self._cluster = cluster
         self._seen: dict[str, bool] = {}
-        tops = (role.partition("/")[0] for role in cluster.access.grant(principal).roles if role != DEFAULT_ROLE)
-        self._prefixes = ("",) if self.sees_all else tuple(tops)
+        self._roles = [role for role in cluster.access.grant(principal).roles if role != DEFAULT_ROLE]
 
-    @property
-    def role_prefixes(self) -> tuple[str, ...]:
-        """Every visible role begins with one of these."""
-        return (*self._prefixes, DEFAULT_ROLE)
+    @cached_property
+    def top_roles(self) -> tuple[str, ...] | None:
+        """Every visible role is one of these, or below one. None if all roles are visible."""
+        return None if self.sees_all else (*dict.fromkeys(role.partition("/")[0] for role in self._roles), DEFAULT_ROLE)
 
-    def among(self, frameworks: Iterable[Known]) -> list[Known]:
-        """The visible frameworks. Another team's take very little time, for which the asker would be paused."""
-        principal, prefixes = self.principal, self._prefixes
-        return [
-            one
-            for one in frameworks
-            if self.sees_all
-            or (
-                (one.info.principal == principal or _first_named(one.info.roles).startswith(prefixes))
-                and self.sees(one.framework_id)
-            )
-        ]
+    @cached_property
+    def _ids(self) -> dict[FrameworkId, None]:
+        # The asker would be paused for the time that other teams' frameworks take, so they are not visited.
+        return dict.fromkeys(filter(self.sees, self._cluster.framework_index.find(self.principal, self._roles)))
+
+    def frameworks(self) -> Collection[FrameworkEntry]:
+        """The visible frameworks that are not removed, oldest first."""
+        if self.sees_all:
+            return self._cluster.frameworks.values()
+        return sorted(filter(None, map(self._cluster.frameworks.get, self._ids)), key=attrgetter("number"))
+
+    def removed(self) -> Collection[FrameworkRecord]:
+        """The records of the visible removed frameworks."""
+        if self.sees_all:
+            return self._cluster.removed.values()
+        return list(filter(None, map(self._cluster.removed.get, self._ids)))
+
+    def completed(self) -> list[FrameworkEntry]:
+        """The visible ones of the few removed frameworks whose tasks are still known."""
+        return [one for one in self._cluster.completed if self.sees_all or one.framework_id in self._ids]
+
+    def events(self, events: Iterable[ClusterEvent]) -> Iterable[ClusterEvent]:
+        """`events` without those of hidden frameworks, which is much faster than `visible` for their rows."""
+        if self.sees_all:
+            return events
+        ids = self._ids
+        return [one for one in events if not one.framework_id or one.framework_id in ids]
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One whose record is gone is visible only to those who see everything."""
@@ -75,11 +90,3 @@ class Viewer:
     def _items(self, items: list[Any]) -> list[Any]:
         shown = (self.visible(item) if isinstance(item, dict) else item for item in items)
         return [item for item in shown if item is not None]
-
-
-def _first_named(roles: tuple[str, ...]) -> str:
-    """The first role other than `*`; empty if there is none."""
-    for role in roles:
-        if role != DEFAULT_ROLE:
-            return role
-    return ""

@@ -263,9 +263,9 @@ class DrfAllocator:
         bundle = resources, state.kinds.vector(resources)
         yield from (client.framework_id for client in state.tree.walk() if state.would_take(client, agent, bundle))
 
-    def shares(self, prefixes: tuple[str, ...] = ("",)) -> list[tuple[Role, FrameworkId | None, int]]:
+    def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
         self._state.refresh()
-        return allocator_report.shares(self._state.tree, prefixes)
+        return allocator_report.shares(self._state.tree, top_roles)
 
     def filter_counts(self) -> dict[Role, int]:
         """The number of active offer filters in each role that has frameworks. Optional for an allocator."""

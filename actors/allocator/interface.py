@@ -122,9 +122,9 @@ class Allocator(Protocol):
         """When the next filter expires, so that `allocate` should be called even without an event; None: never."""
         raise NotImplementedError
 
-    def shares(self, prefixes: tuple[str, ...] = ("",)) -> list[tuple[Role, FrameworkId | None, int]]:
-        """(role, framework or None for the role itself, dominant share in millionths), in path order; only of
-        the roles that begin with one of `prefixes`."""
+    def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
+        """(role, framework or None for the role itself, dominant share in millionths), in path order; with
+        `top_roles`, only of these and the roles below them."""
         raise NotImplementedError
 
     def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:

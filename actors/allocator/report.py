@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from operator import add
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
@@ -20,14 +21,20 @@ _GENERAL = ("inactive-framework", "suppressed")
 """The reasons that are given even for an agent that a constraint excludes."""
 
 
-def shares(tree: RoleTree, prefixes: tuple[str, ...]) -> list[tuple[Role, FrameworkId | None, int]]:
+def shares(tree: RoleTree, top_roles: tuple[str, ...] | None) -> list[tuple[Role, FrameworkId | None, int]]:
     """See `Allocator.shares`. The shares are unweighted, so that they can be compared with the weights."""
     found: list[tuple[Role, FrameworkId | None, int]] = []
-    for path in sorted(path for path in tree.roles if path.startswith(prefixes)):
+    for path in sorted(tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))):
         node, role = tree.roles[path], Role(path)
         found.append((role, None, tree.share_of(node.amounts)))
         found += [(role, name, tree.share_of(node.clients[name].amounts)) for name in sorted(node.clients)]
     return found
+
+
+def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:
+    for node in filter(None, nodes):
+        yield node.path
+        yield from _subtrees(node.children.values())
 
 
 def explain(state: AllocatorState, framework: FrameworkId, now_us: int) -> list[Refusal]:

@@ -90,6 +90,7 @@ class Frameworks:
         expired timeout starts again: either there was no leader when it expired, or a clock is wrong."""
         if record.removed:
             self.cluster.removed[record.framework_id] = record
+            self.cluster.framework_index.put(record.framework_id, record.info)
             return
         entry = self.cluster.admit_framework(record)
         if entry.deadline_us == 0:

@@ -121,8 +121,8 @@ class RegistryClient:
             if record_class is AgentRecord:
                 self.cluster.inactive_agents.pop(AgentId(name), None)
                 self.cluster.changes.note(("agent", name))
-            elif record_class is FrameworkRecord:
-                self.cluster.removed.pop(FrameworkId(name), None)
+            elif record_class is FrameworkRecord and self.cluster.removed.pop(FrameworkId(name), None):
+                self.cluster.framework_index.drop(FrameworkId(name))
         operation = self.pending.close(message.operation_id)
         if operation is not None:
             self.commit_times_ms.append((ctx.now_us - operation.proposed_us) / 1_000)

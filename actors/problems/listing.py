@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import asdict
 
-from mesos_actor.actors.master_parts.inspection.queries import Candidate, Row, Sources, View, number_place, status_row
+from mesos_actor.actors.master_parts.inspection.queries import Candidate, Row, Sources, View, number_place
+from mesos_actor.actors.master_parts.inspection.status import status_row
 from mesos_actor.actors.problems.of_frameworks import of_framework
 from mesos_actor.actors.problems.of_hosts import of_agents, of_masters
 from mesos_actor.actors.problems.of_suspects import of_suspects
@@ -20,9 +21,8 @@ MAX_IN_STATUS = 20
 def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_suspects(view), *_of_limits(view)]
-    cluster = view.cluster
-    live = view.viewer.among(cluster.frameworks.values())
-    names = Counter(one.info.name for one in (*live, *view.viewer.among(cluster.completed)))
+    live = view.viewer.frameworks()
+    names = Counter(one.info.name for one in (*live, *view.viewer.completed()))
     for framework in live:
         if framework.faults_since_us or not framework.connected:
             found += of_framework(framework, view.now_us, names[framework.info.name] == 1)

@@ -28,8 +28,9 @@ def consumption(
     """Role -> thousandths of each scalar that it consumes, for each of `roles`: what it and the roles below it hold,
     and what is reserved for them in the agents' `totals`. Reserved resources that are held count once."""
     sums: Counter[tuple[str, str, str]] = Counter()
+    tops = {role.partition("/")[0] for role in roles}
     for holder, resources in held:
-        for entry in resources.entries:
+        for entry in resources.entries if holder.partition("/")[0] in tops else ():
             sums[holder, "*" if entry.role == REVOCABLE else entry.role, entry.kind_name] += entry.scalar
     for resources in totals:
         for entry in resources.entries:
@@ -76,7 +77,7 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
     """Every role with a quota or a default limit: `guarantees`, `limits`, `consumed`, `offered` and, if it has any,
     `default_limits`, each as numbers by resource name."""
     quotas, defaults = view.cluster.quotas, default_limits(view)
-    roles = {*quotas, *defaults}
+    roles = {role for role in (*quotas, *defaults) if view.cluster.access.may_see_role(view.viewer.principal, role)}
     in_use = consumed(view.cluster, roles)
     offered = consumption(roles, ((one.offer.role, one.offer.resources) for one in view.offers.all()))
     for role in sorted(Role(role) for role in roles if role > after):

@@ -180,7 +180,7 @@ class GreedyAllocator:
     def next_expiry_us(self) -> int | None:
         return min(self.filters.values(), default=None)
 
-    def shares(self, prefixes: tuple[str, ...] = ("",)) -> list[tuple[Role, FrameworkId | None, int]]:
+    def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
         return [(role, framework, 0) for framework, roles in self.frameworks.items() for role in roles]
 
     def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:

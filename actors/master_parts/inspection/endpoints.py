@@ -66,7 +66,7 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
-    wanted, seen = dns_name(service), viewer.among(cluster.frameworks.values())
+    wanted, seen = dns_name(service), list(viewer.frameworks())
     found = _among_teams(cluster.access, seen, wanted) if cluster.access.enforced else _named(seen, wanted)
     found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]

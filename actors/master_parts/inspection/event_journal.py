@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from heapq import merge
 from operator import attrgetter
 
@@ -26,6 +26,8 @@ _ROUTINE = ("leader-elected", *EVENT_KINDS["frameworks"])
 """Events that wait for `event_write_delay_ms`, so that they delay neither a failover nor each `mesos-actor run`."""
 _FREQUENT = ("agent-added", "agent-disconnected", "agent-reconnected", "agent-not-ready", "agent-ready")
 _KINDS = {TaskState.FAILED: "task-failed", TaskState.ERROR: "task-failed", TaskState.KILLED: "task-killed"}
+
+Events = Iterable[ClusterEvent]
 
 
 class EventJournal:
@@ -120,9 +122,11 @@ class EventJournal:
             if task.state in UNFINISHED and key not in self._inherited:
                 self.task_ended(ctx, agent, task)
 
-    def find(self, match: Mapping[str, str], after: tuple[int, ...] = ()) -> list[ClusterEvent]:
-        """Return the events after a position whose fields equal `match`, oldest first."""
-        topics = [[event for event in events if event.position > after] for events in self.topics.values()]
+    def find(
+        self, match: Mapping[str, str], after: tuple[int, ...] = (), shown: Callable[[Events], Events] = iter
+    ) -> list[ClusterEvent]:
+        """Return the events after a position whose fields equal `match`, oldest first. `shown` filters each topic."""
+        topics = [[event for event in shown(events) if event.position > after] for events in self.topics.values()]
         for field, value in match.items():
             topics = [[event for event in events if getattr(event, field, None) == value] for events in topics]
         return list(merge(*topics, key=attrgetter("position")))

@@ -74,7 +74,8 @@ def _event_row(event: ClusterEvent | AuditLine) -> Row:
 
 def _events(view: View, match: Mapping[str, str], after: tuple[int, ...]) -> Iterator[Candidate]:
     """The journal, oldest first. An event's `position` serves as `Query.after`."""
-    return ((_event_id(event), partial(_event_row, event), 1) for event in view.journal.find(match, after))
+    found = view.journal.find(match, after, view.viewer.events)
+    return ((_event_id(event), partial(_event_row, event), 1) for event in found)
 
 
 def _audit(view: View, match: Mapping[str, str], after: tuple[int, ...]) -> Iterator[Candidate]:
@@ -92,11 +93,7 @@ def _secrets(view: View, match: Mapping[str, str], after: int) -> Iterator[Candi
 
 
 def _recent(view: View, **match: str) -> list[Row]:
-    return [
-        _event_row(event)
-        for event in view.journal.find(match)[-MAX_RECENT:]
-        if not event.framework_id or view.viewer.sees(event.framework_id)
-    ]
+    return [_event_row(event) for event in view.journal.find(match, (), view.viewer.events)[-MAX_RECENT:]]
 
 
 def _maintenance(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
@@ -160,7 +157,7 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
 def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     task_id, framework_id = match["task_id"], match.get("framework_id")
     found = False
-    for framework in view.viewer.among((*view.cluster.frameworks.values(), *view.cluster.completed)):
+    for framework in (*view.viewer.frameworks(), *view.viewer.completed()):
         if framework_id not in (None, "", framework.framework_id):
             continue
         for group in task_groups(framework, task_id):

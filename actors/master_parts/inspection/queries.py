@@ -4,7 +4,7 @@ Paging is stateless: `next` is the last row's position in an order that is stabl
 row that exists throughout appears once. A query scans at most `MAX_SCAN` candidates per turn, and a page exceeds
 `MAX_PAGE_BYTES` by at most one row. A page may therefore be short or empty and still have a `next`.
 
-The asking team pays for a query's time, so sources skip the frameworks that it may not see before they build any row.
+The asking team pays for a query's time, so sources take their frameworks from the `Viewer`, which visits no others.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
 from mesos_actor.actors.master_parts.inspection import endpoints
 from mesos_actor.actors.master_parts.inspection.event_journal import EventJournal
-from mesos_actor.actors.master_parts.membership.agent_conditions import lasting
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
@@ -42,13 +41,9 @@ MAX_ROW_BYTES = 1 << 20
 TASKS_PER_CANDIDATE = 16
 """Summing the resources of this many tasks costs as much as one row."""
 
-MAX_WARNINGS = 10
-MAX_HOSTS = 3
-"""Limit on warnings in `status`, and on hosts listed per warning."""
-
 PROGRESS_FIELDS = ("wanted", "running", "ready", "done", "failed", "skipped")
 
-_STATE_OF, _NUMBER_OF = attrgetter("state"), attrgetter("number")
+_NUMBER_OF = attrgetter("number")
 
 Row = dict[str, Any]
 Candidate = tuple[str, Callable[[], Row] | None, int]
@@ -151,72 +146,6 @@ def _task_place(after: str) -> tuple[int, ...]:
     return place
 
 
-# -- status ---------------------------------------------------------------------------------------------------------
-
-
-def status_row(view: View) -> Row:
-    """The cluster in one row."""
-    cluster = view.cluster
-    agents: Counter[str] = Counter(agent_state(agent) for agent in cluster.agents.values())
-    agents.update(record.state for record in cluster.inactive_agents.values())
-    ordered = (agent for agent in cluster.agents.values() if agent.cordon or agent.agent_id in cluster.vacating)
-    modes = Counter(agent_mode(cluster, agent) for agent in ordered)
-    frameworks = Counter("active" if f.connected else "disconnected" for f in cluster.frameworks.values())
-    tasks: Counter[str] = Counter()
-    for framework in view.viewer.among(cluster.frameworks.values()):
-        tasks.update(map(_STATE_OF, framework.tasks.values()))
-    # Disconnected agents do not count as capacity, even if tasks still run there.
-    here = [agent for agent in cluster.agents.values() if agent.connected]
-    return {
-        "cluster_id": view.cluster_id,
-        "leader": view.leader,
-        "master_id": view.master_id,
-        "term": view.term,
-        "agents": {state: agents[state] for state in ("active", "disconnected", "recovering", "unreachable", "gone")},
-        "agent_modes": dict(sorted(modes.items())),
-        "frameworks": {
-            "active": frameworks["active"],
-            "disconnected": frameworks["disconnected"],
-            "removed": len(cluster.removed),
-        },
-        "tasks": dict(sorted(tasks.items())),
-        "offers": len(view.offers),
-        "resources": amounts(total(agent.total for agent in here)),
-        "used": amounts(total(used for agent in here for used in agent.used.values())),
-        "offered": amounts(total(outstanding.offer.resources for outstanding in view.offers.all())),
-        "pending_operations": view.pending_operations,
-        "held_removals": view.held_removals,
-        "warnings": [
-            *(f"{one.text} ({lasting(one.since_us, view.now_us)})" for one in view.conditions),
-            *_warnings(here, view.now_us),
-        ],
-        "other_warnings": _warnings(here, view.now_us, with_conditions=False),
-        "now_us": view.now_us,
-    }
-
-
-def _warnings(agents: Iterable[AgentEntry], now_us: int, with_conditions: bool = True) -> list[str]:
-    """The agents' warnings for operators: each text once, with the hosts that report it. Conditions are also
-    problems, so `other_warnings`, which `status` prints below its problems, is without them."""
-    hosts: dict[str, list[str]] = {}
-    since_us: dict[str, int] = {}
-    for agent in agents:
-        if agent.info.warning:
-            hosts.setdefault(agent.info.warning, []).append(agent.info.hostname)
-        for condition in agent.conditions if with_conditions else ():
-            hosts.setdefault(condition.text, []).append(agent.info.hostname)
-            begun_us = condition.since_us + agent.shift_us
-            since_us[condition.text] = min(begun_us, since_us.get(condition.text, now_us))
-    shown = []
-    for text, names in list(hosts.items())[:MAX_WARNINGS]:
-        more = f" and {len(names) - MAX_HOSTS} more" if len(names) > MAX_HOSTS else ""
-        age = f" ({lasting(since_us[text], now_us)})" if text in since_us else ""
-        shown.append(f"{', '.join(names[:MAX_HOSTS])}{more}: {text}{age}")
-    if len(hosts) > MAX_WARNINGS:
-        shown.append(f"and {len(hosts) - MAX_WARNINGS} other warnings: see `agents --json`")
-    return shown
-
-
 # -- agents ---------------------------------------------------------------------------------------------------------
 
 
@@ -285,12 +214,13 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
 
 def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     cluster = view.cluster
-    everyone: list[FrameworkEntry | FrameworkRecord] = [*cluster.frameworks.values(), *cluster.removed.values()]
+    seen: list[FrameworkEntry | FrameworkRecord]
     if "framework_id" in match:  # clients poll this while they wait for a framework
         framework_id = FrameworkId(match["framework_id"])
         one = cluster.frameworks.get(framework_id) or cluster.removed.get(framework_id)
-        everyone = [] if one is None else [one]
-    seen = view.viewer.among(everyone)
+        seen = [one] if one is not None and view.viewer.sees(framework_id) else []
+    else:
+        seen = [*view.viewer.frameworks(), *view.viewer.removed()]
     known = [(number, framework) for framework in seen if (number := id_number(framework.framework_id)) > after]
     known.sort(key=lambda pair: pair[0])
     for number, framework in known:
@@ -347,7 +277,7 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
 
 def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
     """Every role in use, with its weight and dominant share in millionths."""
-    found, seen = view.allocator.shares(view.viewer.role_prefixes), view.viewer.among(view.cluster.frameworks.values())
+    found, seen = view.allocator.shares(view.viewer.top_roles), view.viewer.frameworks()
     shares = {role: share for role, framework, share in found if framework is None}
     members: Counter[str] = Counter(role for framework in seen for role in framework.info.roles)
     for role in sorted({*shares, *members, *view.cluster.weights, *view.cluster.quotas}):
@@ -377,8 +307,8 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
     of_summary = {key: f"summary.{key}" for key in TaskSummary.__struct_fields__}
     paths = {key: key for key in TaskEntry.__slots__} | of_summary
     wanted = [(attrgetter(paths[key]), value) for key, value in match.items() if key in paths]
-    for section, frameworks in enumerate((view.cluster.frameworks.values(), view.cluster.completed)):
-        for framework in sorted(view.viewer.among(frameworks), key=lambda f: f.number):
+    for section, frameworks in enumerate((view.viewer.frameworks(), view.viewer.completed())):
+        for framework in sorted(frameworks, key=lambda f: f.number):
             here = (section, framework.number)
             if here < start[:2] or match.get("framework_id", framework.framework_id) != framework.framework_id:
                 continue
@@ -435,11 +365,9 @@ def task_row(view: View, task: TaskEntry) -> Row:
 
 
 def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
-    for outstanding in view.offers.after(after, MAX_SCAN + 1):
+    owners = None if view.viewer.sees_all else [one.framework_id for one in view.viewer.frameworks()]
+    for outstanding in view.offers.after(after, MAX_SCAN + 1, owners):
         offer = outstanding.offer
-        if not view.viewer.sees(outstanding.framework_id):
-            yield offer.offer_id, None, 1
-            continue
         row = {
             "offer_id": offer.offer_id,
             "framework_id": outstanding.framework_id,

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from mesos_actor.actors.access.audit_log import AuditLog
+from mesos_actor.actors.access.framework_index import FrameworkIndex
 from mesos_actor.actors.access.secret_store import SecretStore
 from mesos_actor.actors.allocator.interface import Allocator
 from mesos_actor.actors.allocator.policy import policy_of
@@ -21,7 +22,7 @@ from mesos_actor.actors.master_parts.tables.team_memory import TeamMemory
 from mesos_actor.actors.master_parts.tables.unreachable_tasks import UnreachableTasks
 from mesos_actor.actors.problems.suspects import Suspect
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.task_history import complete
+from mesos_actor.actors.task_history import complete, covers_update
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import (
@@ -87,6 +88,7 @@ class ClusterState:
         self.agents_on: dict[Node, dict[AgentEntry, None]] = {}
         self.frameworks_on: dict[Node, dict[FrameworkEntry, None]] = {}
         self.frameworks_of: dict[Principal, dict[FrameworkEntry, None]] = {}
+        self.framework_index = FrameworkIndex()
         self.agent_with: dict[str, AgentEntry] = {}
         self._executor_agents: dict[FrameworkId, dict[AgentId, None]] = {}
         self._freed: dict[Key, list[Resources]] = {}
@@ -212,6 +214,7 @@ class ClusterState:
     def set_info(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
         """Replace a framework's info, and tell the allocator what its labels ask for."""
         entry.info = info
+        self.framework_index.put(entry.framework_id, info)
         if (policy := policy_of(self.allocator)) is not None:
             policy.set_priority(entry.framework_id, info.principal, priority_of(info.labels))
             takes_revocable = REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ())
@@ -245,6 +248,7 @@ class ClusterState:
         del self.frameworks[entry.framework_id]
         _discard(self.frameworks_of, entry.info.principal, entry)
         self.removed[entry.framework_id] = record
+        self.framework_index.put(entry.framework_id, record.info)
         entry.unregistered_us, entry.job = record.since_us, None
         if len(self.completed) == self.completed.maxlen and self.completed:
             teams = (self.access.home_of(one.info.principal) for one in self.completed)
@@ -349,7 +353,7 @@ class ClusterState:
             is_next = is_next or known.update_id == after
         if self.access.enforced and update_id and is_next and not self.memory.take_update_room(task, status, now_us):
             return False
-        if task.reported and _covers(task.reported, update_id):
+        if task.reported and covers_update(task.reported, update_id):
             complete(task.history, now_us, status.state, status.reason, status.message)
         else:
             task.note(now_us, status.state, status.reason, status.message)
@@ -376,7 +380,7 @@ class ClusterState:
     def is_acknowledged(self, task: TaskEntry, update_id: UpdateId) -> bool:
         """Whether the framework has acknowledged this update or a later one of the same launch. The agent retries such
         an update if it missed the acknowledgement."""
-        return _covers(task.acknowledged, update_id)
+        return covers_update(task.acknowledged, update_id)
 
     def acknowledge(self, task: TaskEntry, update_id: UpdateId) -> None:
         """Mark this update and all earlier ones as acknowledged. After its terminal update, the task is forgotten."""
@@ -480,13 +484,6 @@ class ClusterState:
             self.release(agent.agent_id, entry, framework)
             self.changes.note(("executor", agent.agent_id, framework, executor))
         return entry
-
-
-def _covers(known: UpdateId, update_id: UpdateId) -> bool:
-    """Whether this update is `known` or an earlier one of the same launch."""
-    run, _, number = update_id.rpartition(":")
-    known_run, _, known_number = known.rpartition(":")
-    return run == known_run and number.isdecimal() and known_number.isdecimal() and int(number) <= int(known_number)
 
 
 def _discard(index: dict[K, dict[V, None]], key: K, value: V) -> None:

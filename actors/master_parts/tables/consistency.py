@@ -31,6 +31,9 @@ def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:
         found.append(f"agent {agent_id} is both present and absent")
     for framework_id in cluster.frameworks.keys() & cluster.removed.keys():
         found.append(f"framework {framework_id} is both present and removed")
+    infos = {name: one.info for table in (cluster.frameworks, cluster.removed) for name, one in table.items()}
+    if not cluster.framework_index.is_index_of(infos):
+        found.append("the index of frameworks by owner and role is out of date")
     return found
 
 

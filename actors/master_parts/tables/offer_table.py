@@ -157,17 +157,24 @@ class OfferTable:
         """All outstanding offers, oldest first."""
         return self._all.values()
 
-    def after(self, number: int, at_most: int) -> list[Outstanding]:
-        """The offers whose number is higher, oldest first."""
+    def after(self, number: int, at_most: int, owners: Iterable[FrameworkId] | None = None) -> list[Outstanding]:
+        """The offers whose number is higher, oldest first; with `owners`, only those to these frameworks."""
         found: list[Outstanding] = []
-        if not self._all or int(next(reversed(self._all)).rpartition("-O")[2]) <= number:
+        if not self._all or _number_of(next(reversed(self._all))) <= number:
             return found
-        for key, outstanding in self._all.items():
-            if int(key.rpartition("-O")[2]) > number:
-                found.append(outstanding)
+        keys: Iterable[OfferId] = self._all
+        if owners is not None:
+            keys = sorted((key for owner in owners for key in self._of_framework.get(owner, ())), key=_number_of)
+        for key in keys:
+            if _number_of(key) > number:
+                found.append(self._all[key])
                 if len(found) >= at_most:
                     break
         return found
+
+
+def _number_of(offer: OfferId) -> int:
+    return int(offer.rpartition("-O")[2])
 
 
 def offers_error(offer_ids: Sequence[OfferId], framework: FrameworkId, offers: OfferTable) -> str | None:

@@ -57,7 +57,7 @@ def of_teams(**info: Any) -> tuple[World, Backlog, list[FrameworkEntry]]:
     """Frameworks of eve and mallory in one team, and of ann in another."""
     world, frameworks = worlds("eve", "mallory", "ann")
     for one in frameworks:
-        one.info = replace(one.info, principal=Principal(one.info.name), **info)
+        world.master.cluster.set_info(one, replace(one.info, principal=Principal(one.info.name), **info))
     rules = (AccessRule(one.info.name, roles=(Role(role),)) for one, role in zip(frameworks, "lla", strict=True))
     return world, Backlog(Access(AccessTable(tuple(rules), enforced=True))), frameworks
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.access.auditor import Auditor
 from mesos_actor.actors.access.exec_audit import MAX_HELD
+from mesos_actor.actors.access.framework_index import FrameworkIndex
 from mesos_actor.actors.access.secret_store import SecretStore
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Actor, Context
@@ -25,11 +26,11 @@ from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, SetRoleWeight
+from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, QueryResult, SetRoleWeight
 from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile, RecoverContainers
 from mesos_actor.protocol.messages.events import MAX_EVENTS
 from mesos_actor.protocol.messages.exec_sessions import SignalContainer, StartExec
@@ -483,6 +484,30 @@ def test_a_query_does_not_look_at_another_teams_frameworks_and_roles(what: str) 
     assert "ads" not in {call.args[2] for call in roles.call_args_list}
 
 
+@pytest.mark.parametrize(
+    "what", ["tasks", "frameworks", "status", "problems", "endpoints", "roles", "offers", "events"]
+)
+def test_a_query_does_not_read_the_info_of_another_teams_framework(what: str) -> None:
+    cluster = (sim := teams()).leader.cluster
+    ctx = Mock(now_us=0, principal="wendy")
+    others = [one for one in cluster.frameworks.values() if one.info.principal != "wendy"]
+    for one in others:
+        del one.info  # reading it raises AttributeError
+    sim.leader.on_message(ctx, Address("peer:1/client"), Query(ID, what))
+
+    assert others and isinstance(ctx.send.call_args.args[1], QueryResult)
+
+
+def test_the_index_of_frameworks_follows_roles_and_evictions() -> None:
+    index, name = FrameworkIndex(), FrameworkId("f")
+    index.put(name, FrameworkInfo("f", roles=(Role("ads/a"),), principal=Principal("alice")))
+    assert index.find("bob", ["ads/b"]) == index.find("alice", ["ads"]) == [name]
+    index.put(name, FrameworkInfo("f", roles=(Role("web"),), principal=Principal("alice")))
+    assert (index.find("bob", ["ads"]), index.find("bob", ["web"])) == ([], [name])
+    index.drop(name)
+    assert index.find("alice", ["web"]) == []
+
+
 def test_each_team_has_its_own_names_of_services() -> None:
     sim, spec = teams(), {"name": "db", "command": ["sleep", "900"], "cpus": "0.1"}
     first, second = (
@@ -509,7 +534,7 @@ def test_no_framework_takes_another_teams_name(name: str, roles: tuple[Role, ...
     older = submit(sim, "service", spec | {"role": "web", "name": "older"}, "wendy")
     entry = sim.leader.cluster.frameworks[FrameworkId(older)]
     sim.run(2)
-    entry.info = replace(entry.info, name=name, roles=roles, labels=labels)
+    sim.leader.cluster.set_info(entry, replace(entry.info, name=name, roles=roles, labels=labels))
 
     def resolved(wanted: str) -> set[str]:
         found = map(json.loads, ask(sim, "olga", Query(ID, "endpoints", {"service": wanted})).rows)

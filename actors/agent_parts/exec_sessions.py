@@ -77,6 +77,10 @@ class ExecRefused(MesosActorError):
         self.reason = reason
 
 
+class _NotOwner(ExecRefused):
+    """The container runs, but the principal may not act in it."""
+
+
 class ExecSession(msgspec.Struct):
     """One session, running or ended."""
 
@@ -253,19 +257,23 @@ class ExecSessions:
         try:
             return self.container(principal, request.container_id)
         except ExecRefused as error:
-            if error.reason == "unauthorized":
+            if isinstance(error, _NotOwner):
                 self.audit.note(ctx, principal, source, request, "unauthorized: it is another principal's")
             raise
 
     def container(self, principal: Principal, container_id: ContainerId) -> TaskRun | Executor:
-        """Return a running container. Raises ExecRefused if it is unknown or `principal` may not act in it."""
-        entry = self._workload.containers.get(container_id)
+        """Return a running container. Raises ExecRefused if it is unknown or `principal` may not act in it. One that
+        `principal` may not see is refused as an unknown one."""
+        entry, access = self._workload.containers.get(container_id), self._workload.access
+        unknown = "unknown-container", f"container '{container_id}' does not run on this agent"
         if entry is None or not entry.pid:
-            raise ExecRefused("unknown-container", f"container '{container_id}' does not run on this agent")
+            raise ExecRefused(*unknown)
         info = self._workload.frameworks[entry.framework_id].info
-        if not self._workload.access.may(principal, "exec", info) and principal != EXECUTOR_PRINCIPAL + container_id:
-            raise ExecRefused("unauthorized", f"principal '{principal}' does not own framework '{entry.framework_id}'")
-        return entry
+        if access.may(principal, "exec", info) or principal == EXECUTOR_PRINCIPAL + container_id:
+            return entry
+        if not access.may_see(principal, info):
+            raise _NotOwner(*unknown)
+        raise _NotOwner("unauthorized", f"principal '{principal}' does not own framework '{entry.framework_id}'")
 
     def launch_of(self, entry: TaskRun | Executor) -> LaunchContainer:
         """Return the container's command and environment, without an executor's credentials."""

@@ -565,7 +565,8 @@ def test_submissions_and_exec_are_audited_and_a_flood_of_signals_hides_no_exec()
     address = sim.leader.cluster.agents[task.agent_id].info.address
     job = submit(sim, "service", {"name": "s", "role": "web", "command": ["true"], "instances": 0}, "wendy")
     start = StartExec(ID, "session", task.container_id, Command(("cat", "notes")))
-    assert ask(sim, "wendy", start, address).reason == "unauthorized"
+    hidden, unknown = (ask(sim, "wendy", one, address) for one in (start, replace(start, container_id="none")))
+    assert (hidden.reason, hidden.text.replace(task.container_id, "none")) == (unknown.reason, unknown.text)
     for _ in range(2 * MAX_HELD):
         agent.actor.sessions.audit.note(Mock(), "wendy", "", SignalContainer(ID, task.container_id, 9), "unauthorized")
     sim.run(2)

@@ -101,8 +101,8 @@ class MessageLoop(ActorSystem):
         self.transport: Transport | None = None
         #: the transport, if it supports backpressure
         self._regulated: Regulated | None = None
-        self.meter: Meter | None = None
-        """Is told the times of teams' messages. Unless it is set before the start, a Regulated transport is."""
+        self.meters: list[Meter] = []
+        """The first that names a payer for a message is told its times. The start appends a Regulated transport."""
         #: a handler that takes longer is logged
         self._long_ns = settings.slow_handler_ms * 1_000_000
         self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
@@ -214,8 +214,8 @@ class MessageLoop(ActorSystem):
         offset_us = self._offset_us
         started_ns = monotonic_ns()
         count = min(self.settings.turn_messages, len(inbox))
-        meter = self.meter if self.meter is not None and self.meter.has_teams() else None
-        payer, before_ns = "", 0
+        meters = [one for one in self.meters if one.has_teams()]
+        meter, payer, before_ns = None, "", 0
         for _ in range(count):
             target, sender, principal, cause, message = inbox.popleft()
             if not isinstance(target, Cell):
@@ -229,8 +229,10 @@ class MessageLoop(ActorSystem):
             ctx.principal = principal
             ctx.cause = cause
             ctx.now_us = started_ns // 1_000 + offset_us
-            if meter is not None and (payer := meter.payer_of(target.address, sender, principal, message)):
-                before_ns = work_ns()
+            for meter in meters:
+                if payer := meter.payer_of(target.address, sender, principal, message):
+                    before_ns = work_ns()
+                    break
             try:
                 actor.on_message(ctx, sender, message)
                 effects = ctx.effects

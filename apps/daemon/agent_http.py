@@ -26,7 +26,6 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import ContainerId, Node, Principal
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.transport.security import Keys
-from mesos_actor.transport.transport import Regulated
 
 DEFAULT_PORT = 5051
 LOOPBACK = "127.0.0.1"
@@ -63,8 +62,8 @@ class AgentHttp:
         others = Credentials(
             None if keys is None else keys.authorized, config.http_trust, (config.hostname, config.advertise)
         )
-        self._runtime = runtime
-        runtime.meter = meter = self._meter = TeamMeter(self._has_teams, self._team_of, {})
+        meter = TeamMeter(self._has_teams, self._team_of, {})
+        runtime.meters.insert(0, meter)
         if keys is None:
             self._server = AgentServer(LOOPBACK, port, others, queue=meter.queue)
         else:
@@ -87,8 +86,6 @@ class AgentHttp:
         """Return a new incarnation of the agent, whose process is `node`."""
         self.endpoint = f"{LOOPBACK if self._keys is None else _host_of(node)}:{self._server.port}"
         self._server.disconnect_clients()
-        transport: object = self._runtime.transport
-        self._meter.others = transport if isinstance(transport, Regulated) else None
         self._agent = HttpAgent(replace(settings, http_endpoint=self.endpoint), str(self._work_dir))
         return self._agent
 

@@ -80,7 +80,7 @@ class Gateway:
         """Serve until the master exits. Raises MesosActorError or OSError if the gateway cannot continue."""
         # A failed actor ends the process: a restarted one would not know the open streams, whose clients would hang.
         runtime = Runtime(transport=dialling(self._keys, self._log), log=self._log, supervisor=Supervisor(intensity=0))
-        runtime.meter = self._meter
+        runtime.meters.append(self._meter)
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: self._measure(runtime)))
         runtime.add_port("libprocess", LibprocessPort())

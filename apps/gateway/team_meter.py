@@ -10,7 +10,6 @@ from mesos_actor.protocol.ids import Address, Node, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.transport.stalls import Stalls
-from mesos_actor.transport.transport import Meter
 
 LONG_STEP_NS = 30_000_000
 """A longer step is a stall. Decoding and converting a call takes much longer than the leader's work on it."""
@@ -30,24 +29,15 @@ class TeamMeter:
         self._stalls = Stalls(LONG_STEP_NS)
         self.queue = FairQueue(team_of=team_of)
         """The queue for the HTTP server."""
-        self.others: Meter | None = None
-        """Is asked about all other messages: the transport, if the process is also a master."""
-        self._is_for_others = False
 
     def has_teams(self) -> bool:
-        return self._has_teams() or (self.others is not None and self.others.has_teams())
+        return self._has_teams()
 
     def payer_of(self, to: Address, sender: Address, principal: Principal, message: Message) -> str:
         client = message.principal if isinstance(message, HttpRequest) else self._subscribers.get(to)
-        self._is_for_others = client is None
-        if client is not None:
-            return self._team_of(client)
-        return "" if self.others is None else self.others.payer_of(to, sender, principal, message)
+        return "" if client is None else self._team_of(client)
 
     def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
-        if self._is_for_others and self.others is not None:
-            self.others.charge(node, team, cpu_ns, elapsed_ns)
-            return
         now_us = time.monotonic_ns() // 1_000
         self._stalls.charge(team, cpu_ns, elapsed_ns, now_us)
         if pause_us := self._stalls.pause_us(team, now_us):

@@ -78,11 +78,3 @@ def test_the_keys_of_a_team_share_the_limit_on_connections(meter: TeamMeter, mon
         server.identify(connection, Mock(headers={"user": name}))
 
     assert [name for name, connection in connections.items() if connection.abort.called] == [MALLORY]
-
-
-def test_a_masters_messages_in_the_same_process_are_charged_by_its_transport(meter: TeamMeter) -> None:
-    meter.others = transport = Mock(payer_of=lambda *_: "@lab")
-    team = meter.payer_of(local("master"), local("x"), EVE, FrameworkCall({}))
-
-    assert len(served(meter, lambda: meter.charge(Node(""), team, 10**9, 10**9))) == 4
-    transport.charge.assert_called_once_with("", "@lab", 10**9, 10**9)

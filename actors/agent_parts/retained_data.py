@@ -17,8 +17,6 @@ MAX_TASK_BYTES = 256 << 20
 """A team's tasks of custom executors, and its queued and ended tasks. At the limit, its new tasks are dropped."""
 MAX_UPDATE_BYTES = 128 << 20
 """A team's unacknowledged updates. At the limit, its executors must send theirs again later."""
-LABEL_BYTES = 1_000
-"""What a task's label counts beyond its text, for the time that it adds to a request for the agent's state."""
 TOO_MUCH_RETAINED = f"The agent keeps {MAX_TASK_BYTES >> 20} MiB of your team's tasks; acknowledge their ends"
 RECOUNT_US = 100_000
 """The least interval between two counts of a team that is at a limit."""
@@ -68,7 +66,7 @@ class RetainedData:
 
 
 def _size_bytes(value: Task | Status) -> int:
-    return len(msgspec.msgpack.encode(value)) + (LABEL_BYTES * len(value.labels) if isinstance(value, Task) else 0)
+    return len(msgspec.msgpack.encode(value))
 
 
 def _task_bytes(run: TaskRun) -> int:

@@ -104,15 +104,6 @@ def test_a_teams_tasks_on_an_agent_are_limited_and_cost_others_no_rows(monkeypat
     assert len(AgentView.executors(view, Principal("ann"))) == view._row.call_count == 1
 
 
-def test_labels_count_for_more_than_their_text(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retained_data, "MAX_TASK_BYTES", 50 * retained_data.LABEL_BYTES)
-    (sim := among_teams(1)).run(1)
-    retained = retained_data.RetainedData(sim.agents[0].actor.workload)
-    task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(30)})
-
-    assert [retained.admits_task("eve", task, 0) for _ in range(3)] == [True, True, False]
-
-
 @pytest.mark.parametrize(("count", "is_refused"), [(100, False), (101, True)])
 def test_a_teams_task_has_at_most_100_labels(count: int, is_refused: bool) -> None:
     task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(count)})

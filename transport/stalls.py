@@ -4,7 +4,8 @@ A **step** is reading a long frame, decoding messages, or handling one. Taking t
 messages, so a team is also paused by two rules:
 
 - A **stall** is the CPU time beyond `LONG_STEP_NS` of one step, so a loaded host causes none. A command needs dozens of
-  round trips, and each would wait for one stall. So a team that causes them is paused, also while nobody else waits.
+  round trips, and each would wait for one stall. So a team that causes them is paused. If no other team has had a
+  step for `ALONE_US`, the pause is only a **gap**, in which another team's first request can connect and be handled.
 - While another team is active, a team gets about half of the time. Turns give it no more against a busy team. This is
   elapsed time: on a loaded host, a team could otherwise take all the CPU time that the process gets.
 """
@@ -25,6 +26,10 @@ FREE_US = 2_000_000
 """A team that has caused no pauses for this long is spared pauses of this length: one large request is not delayed."""
 MAX_PAUSE_US = 10_000_000
 """Limits the effect of one very long step."""
+ALONE_US = 10_000_000
+"""A team is alone if no other has had a step for this long."""
+MAX_GAP_US = 50_000
+"""A gap is as long as its stall, up to this. A client that waits for each answer spends about as long on reading it."""
 
 
 class Stalls:
@@ -35,23 +40,30 @@ class Stalls:
         # One for each rule, so that a busy team keeps its allowance for a large request.
         self._stall_until_us: dict[str, int] = {}
         self._share_until_us: dict[str, int] = {}
+        self._gap_until_us: dict[str, int] = {}
         self._latest_team = ""
         #: The time of the latest step, and of the latest step of another team than `_latest_team`.
-        self._latest_us = self._other_us = -ACTIVE_US
+        self._latest_us = self._other_us = -ALONE_US
 
-    def charge(self, team: str, cpu_ns: int, elapsed_ns: int, now_us: int) -> None:
-        """Count a step that has just ended."""
+    def charge(self, team: str, cpu_ns: int, elapsed_ns: int, now_us: int) -> bool:
+        """Count a step that has just ended. Returns whether it causes a gap."""
         if team != self._latest_team:
             self._latest_team, self._other_us = team, self._latest_us
         self._latest_us = now_us
-        if cpu_ns > self._long_step_ns:
-            _extend(self._stall_until_us, team, PAUSE_FACTOR * (cpu_ns - self._long_step_ns), now_us)
+        stall_ns = cpu_ns - self._long_step_ns
+        if stall_ns > 0 and now_us - self._other_us >= ALONE_US:
+            self._gap_until_us[team] = now_us + min(stall_ns // 1_000, MAX_GAP_US)
+            return True
+        if stall_ns > 0:
+            _extend(self._stall_until_us, team, PAUSE_FACTOR * stall_ns, now_us)
         if now_us - self._other_us < ACTIVE_US:
             _extend(self._share_until_us, team, SHARE_FACTOR * min(elapsed_ns, cpu_ns + MAX_WAIT_NS), now_us)
+        return False
 
     def pause_us(self, team: str, now_us: int) -> int:
         """How much longer the team's messages must wait."""
-        return max(now_us, self._stall_until_us.get(team, now_us), self._share_until_us.get(team, now_us)) - now_us
+        stall_us, share_us = self._stall_until_us.get(team, now_us), self._share_until_us.get(team, now_us)
+        return max(now_us, stall_us, share_us, self._gap_until_us.get(team, now_us)) - now_us
 
 
 def _extend(until_us: dict[str, int], team: str, pause_ns: int, now_us: int) -> None:

@@ -22,7 +22,7 @@ from mesos_actor.transport.clock import work_ns
 from mesos_actor.transport.codec import Bulk, Envelope, Frame, Unreadable, packed, read_envelope
 from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_trusted
 from mesos_actor.transport.security import ANONYMOUS, CLUSTER
-from mesos_actor.transport.stalls import Stalls
+from mesos_actor.transport.stalls import ALONE_US, Stalls
 from mesos_actor.transport.transport import Teams
 from mesos_actor.transport.zmq_links import Connection, Link
 from mesos_actor.transport.zmq_sending import SENDS_TOO_MUCH, SendingHalf
@@ -60,6 +60,8 @@ class IntakePart(SendingHalf):
     #: Alias of `_intake.paused`, read for every frame.
     _paused: set[str]
     _stalls: Stalls
+    #: Account that has caused a gap -> until when its messages are delivered one by one, so that each has its gap.
+    _single_until_us: dict[str, int]
     #: (gateway, team) -> the end of the latest pause of which it was told
     _told_until_us: dict[tuple[Node, str], int]
     teams: Teams | None = None
@@ -92,7 +94,7 @@ class IntakePart(SendingHalf):
         for _ in range(min(len(intake.turns), self._settings.turn_messages)):
             if self._closed or not intake.turns or self._waiting() >= REFILL_BELOW:
                 return
-            parcel, envelopes = intake.take(self._portion)
+            parcel, envelopes = intake.take(self._portion_of(intake.turns[0].name))
             if parcel.news:
                 self._untold.pop(parcel.node, None)
                 self._tell_lost(parcel.node)
@@ -101,6 +103,13 @@ class IntakePart(SendingHalf):
                     self._hand_over(parcel.node, parcel.principal, envelopes)
             else:
                 self._hand_over(parcel.node, parcel.principal, envelopes)
+
+    def _portion_of(self, account: str) -> int:
+        if account not in self._single_until_us:
+            return self._portion
+        if self._single_until_us[account] < self._clock.monotonic_us():
+            del self._single_until_us[account]
+        return 1
 
     # -- teams ---------------------------------------------------------------------------------------------------------
 
@@ -120,7 +129,7 @@ class IntakePart(SendingHalf):
     def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
         """See transport.Meter."""
         now_us = self._clock.monotonic_us()
-        self._stalls.charge(team, cpu_ns, elapsed_ns, now_us)
+        is_gap = self._stalls.charge(team, cpu_ns, elapsed_ns, now_us)
         if not (pause_us := self._stalls.pause_us(team, now_us)):
             return
         accounts, link = {team}, self._links.get(node)
@@ -128,8 +137,11 @@ class IntakePart(SendingHalf):
             accounts.add(link.account)  # a link that is older than the access table has another account
         elif link is not None:
             self._tell_gateway(node, team, pause_us, now_us)
+        if is_gap:
+            self._single_until_us |= dict.fromkeys(accounts, now_us + ALONE_US)
         for account in sorted(accounts - self._paused):
-            self._count("team_paused", team=team, pause_ms=pause_us // 1_000)
+            if not is_gap:
+                self._count("team_paused", team=team, pause_ms=pause_us // 1_000)
             self._intake.pause(account)
             self._loop.call_later(pause_us / 1e6, self._resume, account)
 

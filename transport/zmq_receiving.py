@@ -396,7 +396,8 @@ class ReceivingHalf(BufferPart):
         node, principal, deliver = link.node, source.principal, self._deliver
         # A short frame is a Bulk only while the intake is not empty.
         is_bulk = size_bytes > SHORT_FRAME_BYTES and isinstance(frame, Bulk)
-        if self._turns or is_bulk or link.account in self._paused or self._waiting() + count > source.room:
+        is_held = link.account in self._paused or link.account in self._single_until_us
+        if self._turns or is_bulk or is_held or self._waiting() + count > source.room:
             self.counters["messages_received"] += count
             self._put_aside(link, source, frame, size_bytes)
             for item in bad:

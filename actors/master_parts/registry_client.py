@@ -121,7 +121,8 @@ class RegistryClient:
             if record_class is AgentRecord:
                 self.cluster.inactive_agents.pop(AgentId(name), None)
                 self.cluster.changes.note(("agent", name))
-            elif record_class is FrameworkRecord and self.cluster.removed.pop(FrameworkId(name), None):
+            elif record_class is FrameworkRecord and FrameworkId(name) in self.cluster.removed:
+                del self.cluster.removed[FrameworkId(name)]
                 self.cluster.framework_index.drop(FrameworkId(name))
         operation = self.pending.close(message.operation_id)
         if operation is not None:

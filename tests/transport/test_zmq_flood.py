@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import msgspec
 import pytest
@@ -84,6 +84,7 @@ def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
     master, flooder, other = world.listening(keys), world.end(bob), world.end(keys)
     master.transport.teams = LAB
     connected(world, flooder, master)
+    master.transport.charge(master.node, "@ads", 1, 1)
     master.transport.charge(flooder.node, "@lab", 10**12, 10**12)
     monkeypatch.setattr(master.transport, "charge", Mock())
     flooder.send(address(master.node, "master"), Ping(Term(0)))
@@ -95,11 +96,25 @@ def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
     world.run_until(lambda: len(master.delivered) == 3)
 
 
+def test_after_a_gap_a_teams_messages_are_delivered_one_by_one(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
+    master, flooder = world.listening(keys), world.end(bob)
+    master.transport.teams = LAB
+    connected(world, flooder, master)
+    master.transport.charge(flooder.node, "@lab", 4_000_000, 4_000_000)
+    world.run_until(lambda: not master.transport._paused)
+    with patch.object(master.transport, "_hand_over", wraps=master.transport._hand_over) as hand_over:
+        send_frame(world, flooder, 5)
+        world.run_until(lambda: len(master.delivered) == 6)
+
+    assert [len(call.args[2]) for call in hand_over.call_args_list] == [1] * 5
+
+
 def test_a_gateway_is_told_of_its_clients_pause_and_is_not_paused(world: ZmqWorld, keys: Keys) -> None:
     master, gateway = world.listening(keys), world.end(keys)
     master.transport.teams, to = LAB, address(master.node, "master")
     connected(world, gateway, master)
     team = master.transport.payer_of(to, address(gateway.node, "f"), CLUSTER, Ping(Term(0)))
+    master.transport.charge(master.node, "@ads", 1, 1)
     for _ in range(3):
         master.transport.charge(gateway.node, team, 10**12, 10**12)
     master.send(address(gateway.node, "gateway"), Ping(Term(0)))
@@ -123,6 +138,7 @@ def test_a_paused_teams_long_frames_are_not_decoded_even_on_a_new_connection(
 ) -> None:
     master, flooder = world.listening(keys), world.end(bob)
     master.transport.teams = LAB
+    master.transport.charge(master.node, "@ads", 1, 1)
     master.transport.charge(flooder.node, "@lab", 10**12, 10**12)
     flooder.send(
         address(master.node, "master"), FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), bytes(99_999))

@@ -58,6 +58,7 @@ def test_the_keys_of_a_team_share_one_turn(meter: TeamMeter) -> None:
 )
 def test_a_stall_pauses_the_whole_team(meter: TeamMeter, to: Address, message: Message) -> None:
     team = meter.payer_of(to, local("http"), Principal("local"), message)
+    meter.charge(Node(""), "@ads", 1, 1)
 
     assert served(meter, lambda: meter.charge(Node(""), team, 10**9, 10**9)) == [ANN]
 

@@ -61,7 +61,7 @@ def _launches(count: int, variables: int) -> Attack:
     return attack
 
 
-def hoard(where: str, key_dir: str) -> None:
+def hoard(where: str, key_dir: str, tasks_per_offer: int = 50) -> None:
     """Launch tasks with the most labels for executors that never register."""
     speaker, framework, numbers = Speaker(where, key_dir), FrameworkId(""), itertools.count()
     speaker.subscribe(ROLES)
@@ -72,7 +72,7 @@ def hoard(where: str, key_dir: str) -> None:
             if isinstance(message, Subscribed):
                 framework = message.framework_id
             for offer in message.offers if isinstance(message, Offers) else ():
-                names = (TaskId(f"t{next(numbers)}") for _ in range(50))
+                names = (TaskId(f"t{next(numbers)}") for _ in range(tasks_per_offer))
                 tasks = tuple(Task(name, SMALL, executor=executor, labels=labels) for name in names)
                 speaker.say(Accept(framework, (offer.offer_id,), (Launch(tasks),), Filters(0)))
 
@@ -111,7 +111,7 @@ def _http_reconciles(count: int) -> Attack:
 
 def http_state(where: str, key_dir: str) -> None:
     """Hoard, and keep asking for the state in the encoding that takes longest."""
-    threading.Thread(target=hoard, args=(where, key_dir)).start()
+    threading.Thread(target=hoard, args=(where, key_dir, 2_000)).start()
     while True:
         post(where, key_dir, "/api/v1", '{"type": "GET_STATE"}', Accept=PROTOBUF, Accept_Encoding="gzip").read()
 

@@ -8,11 +8,12 @@ from collections import Counter
 from collections.abc import Callable
 
 from mesos_actor.apps.gateway.http_connection import HttpConnection
+from mesos_actor.apps.gateway.origins import ByOrigin
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.transport.settings import TransportSettings
 
 MAX_STRANGERS = 256
-"""Limit on unauthenticated connections. A further one closes the oldest, so idle strangers keep nobody out."""
+"""Limit on unauthenticated connections. A further one closes the oldest of the origin that has most."""
 MAX_CONNECTIONS = TransportSettings().max_client_connections
 """Limit on the connections of one principal, as for ZeroMQ clients. A further one is closed."""
 MAX_BUFFERED_BYTES = TransportSettings().max_waiting_bytes
@@ -30,6 +31,7 @@ class Accounts:
         #: The buffered bytes of each account's connections when last measured, oldest connection first.
         self._buffered: dict[Principal, dict[HttpConnection, int]] = {}
         self._total_bytes: Counter[Principal] = Counter()
+        self._strangers: ByOrigin[HttpConnection] = ByOrigin(MAX_STRANGERS)
         self._max_connections = min(MAX_CONNECTIONS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2)
 
     def assign(self, connection: HttpConnection, principal: Principal) -> None:
@@ -40,11 +42,14 @@ class Accounts:
         self.principals[connection] = principal
         account = self._buffered.setdefault(principal, {})
         account[connection] = 0
-        if len(account) > (self._max_connections if principal else MAX_STRANGERS):
-            self._abort(connection if principal else next(iter(account)), "connections")
+        if principal and len(account) > self._max_connections:
+            self._abort(connection, "connections")
+        elif not principal and (displaced := self._strangers.add(connection, connection.origin)):
+            self._abort(displaced, "connections")
 
     def remove(self, connection: HttpConnection) -> None:
         """Forget the connection, if it is known."""
+        self._strangers.discard(connection)
         principal = self.principals.pop(connection, None)
         if principal is not None:
             self._total_bytes[principal] -= self._buffered[principal].pop(connection)

@@ -22,6 +22,7 @@ import httptools
 
 from mesos_actor.apps.gateway.block_writer import BlockWriter
 from mesos_actor.apps.gateway.fair_queue import FairQueue
+from mesos_actor.apps.gateway.origins import Origin, origin_of
 from mesos_actor.apps.gateway.paced_input import InputTurns, PacedInput
 from mesos_actor.protocol.ids import Principal
 
@@ -132,6 +133,7 @@ class HttpConnection(PacedInput):
         self._output = cast(BlockWriter, None)
         self.here = ""
         self.peer: tuple[str, int] = ("", 0)
+        self.origin: Origin = ""
         self._reading: Request | None = None
         self._read_bytes = 0
         self._current: Request | None = None
@@ -154,7 +156,6 @@ class HttpConnection(PacedInput):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self._output = BlockWriter(self.transport)
-        self._owner.opened(self)
         own, peer = transport.get_extra_info("sockname"), transport.get_extra_info("peername")
         if isinstance(own, tuple) and isinstance(peer, tuple):
             # A dual-stack socket reports IPv4 addresses in their IPv6 form.
@@ -164,6 +165,8 @@ class HttpConnection(PacedInput):
         found = transport.get_extra_info("socket")
         if found is not None and found.family in (socket.AF_INET, socket.AF_INET6):
             found.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            self.origin = origin_of(found)
+        self._owner.opened(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._over()

@@ -13,6 +13,7 @@ from typing import Any
 
 from mesos_actor.apps.gateway.accounts import Accounts
 from mesos_actor.apps.gateway.fair_queue import FairQueue
+from mesos_actor.apps.gateway.handshakes import Handshakes
 from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
 from mesos_actor.apps.gateway.paced_input import InputTurns
 from mesos_actor.protocol.errors import ConfigError
@@ -27,8 +28,6 @@ BACKLOG = 1_024
 """Length of the kernel's accept queue."""
 REVIEW_S = 2.0
 """Interval at which open connections are authenticated again, so that revoking a secret also ends its streams."""
-MAX_HANDSHAKES = 256
-"""Unfinished TLS handshakes. A further one ends the oldest."""
 HANDSHAKE_TIMEOUT_S = 10.0
 ACCEPTS: Mapping[type[Message], Sender] = {
     HttpResponse: Sender.PORT,
@@ -63,7 +62,7 @@ class HttpServer:
         self._next_review: asyncio.TimerHandle | None = None
         self._listening: socket.socket | None = None
         self._server: asyncio.Task[asyncio.Server] | None = None
-        self._handshakes: dict[asyncio.Task[Any], None] = {}
+        self._handshakes = Handshakes(self._connect)
         self._date = (-1, "")
 
     @property
@@ -94,18 +93,19 @@ class HttpServer:
 
     def take(self, accepted: socket.socket, tls: SSLContext | None = None) -> None:
         """Serve a connection that was accepted elsewhere, with TLS if `tls` is given."""
+        if tls is None:
+            self._connect(accepted, None)
+        else:
+            self._handshakes.add(accepted, tls)
+
+    def _connect(self, accepted: socket.socket, tls: SSLContext | None) -> asyncio.Task[Any]:
         loop = asyncio.get_running_loop()
         timeout_s = None if tls is None else HANDSHAKE_TIMEOUT_S
         task = loop.create_task(
             loop.connect_accepted_socket(self._connection, accepted, ssl=tls, ssl_handshake_timeout=timeout_s)
         )
         task.add_done_callback(lambda done: done.cancelled() or done.exception())  # the client may have gone
-        if tls is not None:
-            self._handshakes[task] = None
-            task.add_done_callback(lambda done: self._handshakes.pop(done, None))
-            if len(self._handshakes) > MAX_HANDSHAKES:
-                del self._handshakes[oldest := next(iter(self._handshakes))]
-                oldest.cancel()
+        return task
 
     @property
     def waiting_requests(self) -> int:
@@ -134,6 +134,7 @@ class HttpServer:
         """Do nothing: responses are written immediately."""
 
     def close(self) -> None:
+        self._handshakes.close()
         if self._next_review is not None:
             self._next_review.cancel()
         for connection in list(self._accounts.principals):

@@ -20,7 +20,7 @@ from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.apps.gateway.sasl import SaslServer
 from mesos_actor.apps.gateway.supervisor import GatewayConfig
 from mesos_actor.apps.gateway.team_meter import TeamMeter
-from mesos_actor.apps.gateway.tls import Tls, turn_away
+from mesos_actor.apps.gateway.tls import ACCEPT_BATCH, Tls, turn_away
 from mesos_actor.apps.page.files import page_files
 from mesos_actor.apps.port_sharing.accepted import accepted_sockets
 from mesos_actor.protocol.errors import MesosActorError
@@ -111,13 +111,15 @@ class Gateway:
             "gateway_ready",
             {"url": f"http{'s' if self._tls else ''}://{self._config.masters[0]}", "text": access},
         )
+        taken = 0
         async for connection in accepted_sockets(Path(self._config.directory)):
             context = None if self._tls is None else self._tls.context_for(connection)
             if context is None and self._tls is not None and self._tls.required:
                 turn_away(connection)
             else:
                 self._server.take(connection, context)
-            await asyncio.sleep(0)  # read requests during a flood of connections, too
+            if context is None or (taken := taken + 1) % ACCEPT_BATCH == 0:
+                await asyncio.sleep(0)  # read requests during a flood of connections, too
 
     async def _announce(self) -> None:
         from mesos_actor.apps.gateway.zookeeper import announce

@@ -1,6 +1,7 @@
 """Finds the executor that holds the client's socket of a connection, by searching /proc on a thread.
 
-Anybody who can connect causes a search. So one search serves all waiting connections, and a pause follows each search.
+Anybody who can connect causes a search. So one search serves all waiting connections of a Unix user, and a pause
+follows it. It begins with that user's executors, so other users' descriptors and connections do not delay an executor.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ MAX_PROCESSES = 64
 MAX_DESCRIPTORS = 4_096
 """Limits on the search in one executor. A larger executor needs the token."""
 PAUSE_FACTOR = 4
-"""The pause after a search, as a multiple of its CPU time. Searches take at most a fifth of a processor."""
+"""The pause after a search, as a multiple of its CPU time. A user's searches take at most a fifth of a processor."""
 
 Endpoints = tuple[tuple[str, int], tuple[str, int]]
 """Host and port of a connection's client, and of its server."""
@@ -36,31 +37,39 @@ class SocketHolders:
         self.executors = executors
         #: The connections that belong to executors.
         self.found: WeakKeyDictionary[HttpConnection, ContainerId] = WeakKeyDictionary()
-        #: Open connections that are not authenticated yet, so at most accounts.MAX_STRANGERS.
-        self._waiting: dict[HttpConnection, Callable[[], None]] = {}
-        self._searching: asyncio.Task[None] | None = None
+        #: Open connections that are not authenticated yet, so at most accounts.MAX_STRANGERS; by their `_user_of`.
+        self._waiting: dict[int, dict[HttpConnection, Callable[[], None]]] = {}
+        self._searching: dict[int, asyncio.Task[None]] = {}
 
     def search(self, connection: HttpConnection, then: Callable[[], None]) -> None:
         """Add the connection to `found` if it is an executor's, and call `then` in a later turn of the loop."""
-        self._waiting[connection] = then
-        if self._searching is None or self._searching.done():
-            self._searching = asyncio.create_task(self._serve())
+        user = _user_of(connection)
+        self._waiting.setdefault(user, {})[connection] = then
+        if user not in self._searching:
+            self._searching[user] = asyncio.create_task(self._serve(user))
 
     def forget(self, connection: HttpConnection) -> None:
         """Drop a closed connection from the next search."""
-        self._waiting.pop(connection, None)
+        self._waiting.get(_user_of(connection), {}).pop(connection, None)
 
-    async def _serve(self) -> None:
-        while self._waiting:
-            batch, self._waiting = self._waiting, {}
-            cpu_s = 0.0
-            if executors := self.executors():
-                connections = {_endpoints_of(one): one for one in batch if one.peer[0]}
-                holders, cpu_s = await asyncio.to_thread(_timed_search, connections, executors)
-                self.found.update({connections[endpoints]: holder for endpoints, holder in holders.items()})
-            for then in batch.values():
-                asyncio.get_running_loop().call_soon(then)
-            await asyncio.sleep(cpu_s * PAUSE_FACTOR)
+    async def _serve(self, user: int) -> None:
+        try:
+            while batch := self._waiting.pop(user, None):
+                cpu_s = 0.0
+                if executors := self.executors():
+                    connections = {_endpoints_of(one): one for one in batch if one.peer[0]}
+                    holders, cpu_s = await asyncio.to_thread(_timed_search, connections, executors, user)
+                    self.found.update({connections[endpoints]: holder for endpoints, holder in holders.items()})
+                for then in batch.values():
+                    asyncio.get_running_loop().call_soon(then)
+                await asyncio.sleep(cpu_s * PAUSE_FACTOR)
+        finally:
+            del self._searching[user]
+
+
+def _user_of(connection: HttpConnection) -> int:
+    """The client's Unix user; -1 unless it is on the host's network."""
+    return connection.origin if isinstance(connection.origin, int) else -1
 
 
 def _endpoints_of(connection: HttpConnection) -> Endpoints:
@@ -69,10 +78,18 @@ def _endpoints_of(connection: HttpConnection) -> Endpoints:
 
 
 def _timed_search(
-    connections: Collection[Endpoints], executors: dict[ContainerId, int]
+    connections: Collection[Endpoints], executors: dict[ContainerId, int], user: int
 ) -> tuple[dict[Endpoints, ContainerId], float]:
     began_s = time.thread_time()
+    executors = dict(sorted(executors.items(), key=lambda one: _runs_as(one[1], user)))  # the last is searched first
     return holders_of(connections, executors), time.thread_time() - began_s
+
+
+def _runs_as(pid: int, user: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}").stat().st_uid == user
+    except OSError:
+        return False  # not started yet, or ended
 
 
 def holders_of(connections: Collection[Endpoints], executors: dict[ContainerId, int]) -> dict[Endpoints, ContainerId]:

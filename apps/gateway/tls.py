@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable
 from pathlib import Path
 
+from mesos_actor.apps.gateway.origins import ByOrigin, origin_of
 from mesos_actor.protocol.errors import ConfigError
 
 HANDSHAKE_RECORD = b"\x16"
@@ -17,8 +18,11 @@ NEEDS_TLS_TEXT = b"This server needs TLS; use https://\n"
 _HEAD = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: %d\r\n\r\n" % len(NEEDS_TLS_TEXT)
 READ_BYTES = 64 << 10
 MAX_SILENT, SILENT_S = 256, 10.0
-"""Connections that have sent nothing yet, and how long each may. A further one closes the oldest."""
+"""Connections that have sent nothing yet, and how long each may. A further one closes the oldest of the origin
+that has most."""
 ACCEPT_PAUSE_S = 1.0
+ACCEPT_BATCH = 64
+"""Connections taken in one iteration of the loop. In the kernel's queue, origins cannot take turns."""
 
 
 class Tls:
@@ -81,7 +85,8 @@ class FirstBytes:
         self._tls = tls
         self._take = take
         self._loop = asyncio.get_running_loop()
-        #: With their timeouts, oldest first.
+        self._by_origin: ByOrigin[socket.socket] = ByOrigin(MAX_SILENT)
+        #: With their timeouts.
         self._silent: dict[socket.socket, asyncio.TimerHandle] = {}
         self._listening = listening
         self._pause: asyncio.TimerHandle | None = None
@@ -92,22 +97,29 @@ class FirstBytes:
         self._loop.add_reader(self._listening, self._accept)
 
     def _accept(self) -> None:
+        for _ in range(ACCEPT_BATCH):
+            if not self._accept_one():
+                return
+
+    def _accept_one(self) -> bool:
         try:
             accepted, _ = self._listening.accept()
         except (BlockingIOError, ConnectionAbortedError):
-            return
+            return False
         except OSError:  # no descriptor or memory is left
             self._loop.remove_reader(self._listening)
             self._pause = self._loop.call_later(ACCEPT_PAUSE_S, self._resume)
-            return
+            return False
         accepted.setblocking(False)
         self._silent[accepted] = self._loop.call_later(SILENT_S, self._drop, accepted)
         self._loop.add_reader(accepted, self._pass_on, accepted)
-        if len(self._silent) > MAX_SILENT:
-            self._drop(next(iter(self._silent)))
+        if displaced := self._by_origin.add(accepted, origin_of(accepted)):
+            self._drop(displaced)
+        return True
 
     def _forget(self, accepted: socket.socket) -> None:
         self._silent.pop(accepted).cancel()
+        self._by_origin.discard(accepted)
         self._loop.remove_reader(accepted)
 
     def _pass_on(self, accepted: socket.socket) -> None:

@@ -111,7 +111,7 @@ def _http_reconciles(count: int) -> Attack:
 
 def http_state(where: str, key_dir: str) -> None:
     """Hoard, and keep asking for the state in the encoding that takes longest."""
-    threading.Thread(target=hoard, args=(where, key_dir, 2_000)).start()
+    threading.Thread(target=hoard, args=(where, key_dir, 250)).start()
     while True:
         post(where, key_dir, "/api/v1", '{"type": "GET_STATE"}', Accept=PROTOBUF, Accept_Encoding="gzip").read()
 

@@ -149,6 +149,7 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Access, "team_of", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),
         (tasks, "with_access", lambda one, *_: replace(one, is_only_team=True), "tasks-run-as-granted: .* only team"),
         (Access, "may_read", lambda *_: True, "sandboxes-are-private"),
+        (FrameworkIndex, "put", lambda *_: None, "tables-agree: the index of frameworks"),
         (Access, "has", lambda *_: True, "orders-are-authorized|nobody-acts|teams-see|sandboxes-are|tasks-run-as"),
         (SecretStore, "seal", lambda _self, _path, data: data, "secrets-stay-secret: .* Propose"),
         (SecretStore, "resolve", lambda *given: given[3].update(token=TOKEN), "secrets-stay-secret: .* of another"),

@@ -1,7 +1,7 @@
 """Answers that are computed step by step, so that `sliced_reads.py` can interrupt them.
 
 A generator yields the answer's bytes in order, and between them the **cost** of the work that it has done. The unit of
-cost is the time that encoding one byte takes: about 0.1 µs.
+cost is the time that encoding one byte of protobuf takes: about 0.2 µs.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.http import HttpRequest, HttpResponse
 
 SLICE_COST = 48 << 10
-"""The work of one slice (see pieces.py): under 10 ms."""
+"""The work of one slice (see pieces.py): about 10 ms in protobuf, and less in JSON."""
 GAP_US = 1_000
 """The time between two slices, in which other requests can take several iterations of the loop."""
 MAX_READS_PER_TEAM = 256

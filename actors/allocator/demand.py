@@ -8,8 +8,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.allocator.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
 from mesos_actor.protocol.messages.values import Demand
 
 MAX_SHAPES_PER_ROLE = 100
@@ -23,19 +26,29 @@ def is_pattern(constraint: str) -> bool:
     return "~" in constraint or "LIKE" in constraint
 
 
+def _without_repetition(demand: Demand) -> Demand:
+    """The demand with at most MAX_DEMAND_CONSTRAINTS, which limits only the different ones."""
+    if len(demand.constraints) <= MAX_DEMAND_CONSTRAINTS:
+        return demand
+    return replace(demand, constraints=tuple(dict.fromkeys(demand.constraints)))
+
+
 class Wanted:
     """The demand of one framework in one role."""
 
-    def __init__(self, demands: Sequence[Demand], kinds: Kinds, principal: str = "") -> None:
-        self.principal = principal
+    def __init__(self, demands: Sequence[Demand], kinds: Kinds, payer: str = "") -> None:
+        self.payer = payer
+        """The team, or else the principal, for which the checks of its constraints count."""
         self._kinds = kinds
-        self.demands = [demand for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
+        self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)
+        texts = (text for demand in self.demands for text in demand.constraints)
+        self.constraint_work = sum(WORK_PER_PATTERN if is_pattern(text) else 1 for text in texts)
+        """The cost of all constraints for one agent."""
         self.check_work = 0
         """The cost of checking one agent against all constraints (suitability.py); 0 if a demand has none."""
         if all(demand.constraints for demand in self.demands):
-            costs = (WORK_PER_PATTERN if is_pattern(text) else 1 for one in self.demands for text in one.constraints)
-            self.check_work = WORK_PER_DEMAND * len(self.demands) + sum(costs)
+            self.check_work = WORK_PER_DEMAND * len(self.demands) + self.constraint_work
         self._missing = [demand.count for demand in self.demands]
         """Tasks of each shape that no offer covers yet; negative if more were launched than an offer was made for."""
         self._held: dict[AgentId, list[int]] = {}

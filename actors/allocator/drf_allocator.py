@@ -17,7 +17,7 @@ from mesos_actor.actors.allocator import report as allocator_report
 from mesos_actor.actors.allocator import run
 from mesos_actor.actors.allocator.agent_pool import AgentPool
 from mesos_actor.actors.allocator.demand import Wanted
-from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH
+from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH, repay
 from mesos_actor.actors.allocator.interface import Allocation, Refusal
 from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
 from mesos_actor.actors.allocator.policy import Policy
@@ -105,8 +105,8 @@ class DrfAllocator:
         for demand in demands:
             by_role.setdefault(demand.role, []).append(demand)
         for client in self._clients_in(framework, ()):
-            principal = self._state.frameworks[framework].principal
-            wanted = Wanted(by_role.get(client.role, ()), self._state.kinds, principal)
+            payer = self._state.team_of(client) or self._state.frameworks[framework].principal
+            wanted = Wanted(by_role.get(client.role, ()), self._state.kinds, payer)
             if client.wanted is None:
                 client.waits_since = self._state.runs
             client.wanted = wanted if wanted.is_declared else None
@@ -247,7 +247,9 @@ class DrfAllocator:
 
     def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
         self._state.all_dirty = True
-        self._state.gang_visits = min(0, self._state.gang_visits) + VISITS_PER_BATCH
+        repay(self._state, VISITS_PER_BATCH)
+        for client in self._state.seats.rotate():
+            self._state.settle(client)
         self._state.suitability.renew(WORK_PER_BATCH)
         return self.allocate(now_us, rng)
 

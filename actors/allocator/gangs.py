@@ -14,30 +14,45 @@ from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.state import AllocatorState
 
 VISITS_PER_RUN, VISITS_PER_BATCH = 50, 20_000
-"""How many agents the searches of all gangs may visit: more with each run, and this many with each batch run. A search
-that has begun is completed. So gangs that do not fit cannot slow down the master."""
+"""How many agents the searches of all gangs may visit with each run and each batch run. Shapes and constraints count
+too. A team begins no search while it owes a whole batch's. So gangs that do not fit cannot slow down the master."""
+VISITS_PER_PART, MAX_SEARCH_VISITS = 20, 200_000
+"""Among several teams, the cost of an agent on which tasks fit, and when a search is given up."""
 
 Part = tuple[AgentPool, Bundle, list[int]]
 """An agent, the offer on it, and the number of tasks of each shape in that offer."""
 
 
+def repay(state: AllocatorState, visits: int) -> None:
+    """Divide `visits` equally among the teams that have searched."""
+    part = -(-visits // max(1, len(state.gang_visits)))
+    state.gang_visits = {team: owed - part for team, owed in state.gang_visits.items() if owed > part}
+
+
 def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> list[Part]:
     """The offers that hold the whole gang, each cut to its tasks; empty if there are none. Allocates nothing."""
-    if state.gang_visits <= 0 or not wanted.is_untouched:
+    owed = state.gang_visits.get(team := state.team_of(client), 0)
+    if owed >= VISITS_PER_BATCH or not wanted.is_untouched:
         return []
     missing = [demand.count for demand in wanted.demands]
     parts: list[Part] = []
+    visits = 0
     claimed = {pool: None for pool, claim in state.claims.items() if claim.client is client and pool in state.open}
     for pool in chain(claimed, (pool for pool in state.open if pool not in claimed)):
-        state.gang_visits -= 1
-        if (part := _part(state, client, wanted, pool, missing)) is not None:
+        if team and visits >= MAX_SEARCH_VISITS:
+            break
+        offer = state.offer_for(client, pool)
+        visits += 1 if isinstance(offer, str) else len(missing) + wanted.constraint_work
+        if not isinstance(offer, str) and (part := _part(state, client, wanted, (pool, offer), missing)) is not None:
             parts.append(part)
+            visits += VISITS_PER_PART if team else 0
             _charge(state, client, part[1], 1)
             if state.filled is not None and pool not in state.filled.of_team.get(client.team, ()):
                 state.filled.planned += state.filled.would_fill(client.team, pool, part[1])
             missing = [count - placed for count, placed in zip(missing, part[2], strict=True)]
             if not any(missing):
                 break
+    state.gang_visits[team] = owed + visits
     for _, bundle, _ in parts:
         _charge(state, client, bundle, -1)
     if state.filled is not None:
@@ -46,17 +61,13 @@ def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> lis
 
 
 def _part(
-    state: AllocatorState, client: RoleMember, wanted: Wanted, pool: AgentPool, missing: list[int]
+    state: AllocatorState, client: RoleMember, wanted: Wanted, offer: tuple[AgentPool, Bundle], missing: list[int]
 ) -> Part | None:
-    bundle = state.offer_for(client, pool)
-    if isinstance(bundle, str):
-        return None
-    limits = []
-    for demand, count in zip(wanted.demands, missing, strict=True):
-        state.gang_visits -= len(demand.constraints)
-        limits.append(
-            0 if not count or state.suitability.unmet(demand, pool.agent_id) else 1 if demand.spread else count
-        )
+    pool, bundle = offer
+    limits = [
+        0 if not count or state.suitability.unmet(demand, pool.agent_id) else 1 if demand.spread else count
+        for demand, count in zip(wanted.demands, missing, strict=True)
+    ]
     counts = wanted.packed(bundle[1], limits)
     bundle = trimmed(bundle, wanted.size_of(counts), state.kinds)
     if not any(counts) or any(one.resources.contains(bundle[0]) for one in client.filters.get(pool.agent_id, ())):

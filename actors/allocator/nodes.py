@@ -66,6 +66,7 @@ class RoleMember(Node):
         "filters",
         "framework_id",
         "holds",
+        "is_resting",
         "role",
         "scopes",
         "team",
@@ -89,6 +90,8 @@ class RoleMember(Node):
         """The quota account that its holdings are charged to; None while no role has a quota."""
         self.holds = 0
         """The number of agents on which it holds resources; changed only by AgentPool."""
+        self.is_resting = False
+        """Whether it waits for a seat; changed only by Seats."""
         self.filters: dict[AgentId, list[Filter]] = {}
         """Its filters, by agent; changed only by FilterBook."""
         self.wanted: Wanted | None = None

@@ -71,6 +71,8 @@ def _why(
         return "demand", "its unanswered offers and its launches make up all that it asked for"
     if framework.is_full:
         return "hoarding", "its unanswered offers hold as much of the cluster as they may"
+    if client.is_resting:
+        return "inactive-framework", "its team has so many waiting frameworks, roles or shapes that they take turns"
     if not any(pool.free_vector):
         return "taken", f"nothing is free: {_holders(pool)}"
     bundle = pool.offerable(client)

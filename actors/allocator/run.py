@@ -8,10 +8,11 @@ offers last. (Mesos: hierarchical.cpp `__generateOffers`)
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH, VISITS_PER_RUN, Part, place_gang
+from mesos_actor.actors.allocator.gangs import VISITS_PER_RUN, Part, place_gang, repay
 from mesos_actor.actors.allocator.interface import Allocation
 from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.quota_rules import OwedRoles
@@ -30,6 +31,9 @@ PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are first removed from the order."""
 LARGE_RUN_AGENTS = 100
 """A run with at least this many agents does not shuffle them if no client can use any."""
+REFUSALS_PER_RUN, REFUSALS_PER_AGENT = 10_000, 10
+"""Among several teams, how often one run examines a team's clients in vain, counted in their seats (seats.py), and how
+much more for each of its agents. After that, each is examined once more."""
 _UNRESERVED = frozenset("*")
 
 
@@ -52,8 +56,8 @@ def _run(
 ) -> list[Allocation]:
     """Make the offers while the top-level roles `absent` are out of the order."""
     this = _Run(state, candidates, absent)
-    if state.gang_visits < VISITS_PER_BATCH:
-        state.gang_visits += VISITS_PER_RUN
+    if state.gang_visits:
+        repay(state, VISITS_PER_RUN)
     if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
         rng.shuffle(candidates)
     offers, starving = this.offers, this.starving
@@ -84,9 +88,12 @@ class _Run:
     """The state of one run."""
 
     __slots__ = (
+        "_allowance",
+        "_beyond_allowance",
         "_gangs_tried",
         "_may_park",
         "_parked",
+        "_refusals",
         "_without_room",
         "offers",
         "owed",
@@ -103,6 +110,10 @@ class _Run:
         """Clients that can use none of the agents. They are out of the order until the end of the run."""
         self._without_room: list[RoleMember] = []
         """The same for clients from which the quotas keep all unreserved resources."""
+        self._allowance = REFUSALS_PER_RUN + REFUSALS_PER_AGENT * len(candidates)
+        self._refusals: Counter[str] = Counter()
+        self._beyond_allowance: list[RoleMember] = []
+        """The same for clients that were refused beyond their team's allowance."""
         self._gangs_tried: set[RoleMember] = set()
         self.ranks = _ranks(state) if state.prioritized else {}
         self.starving = starving_clients(state)
@@ -125,7 +136,7 @@ class _Run:
 
     def _choose(self, pool: AgentPool, only_reserved: bool) -> tuple[RoleMember, list[Part]] | None:
         """The first client that may get anything on the agent, and what it gets: for a gang, also on other agents."""
-        found, without_room = None, []
+        found, without_room, known = None, [], len(self._beyond_allowance)
         for client in self._contenders(pool, only_reserved):
             offer = self.state.offer_for(client, pool)
             if isinstance(offer, str):
@@ -134,11 +145,23 @@ class _Run:
             elif not (self.ranks and self._yields(client, pool)) and (parts := self._parts(client, pool, offer)):
                 found = client, parts
                 break
+            if self.state.seats.counted and self._count(client):
+                self._beyond_allowance.append(client)
+        if len(self._beyond_allowance) > known:
+            for client in self._beyond_allowance[known:]:
+                self.state.tree.leave(client)
+            self.starving[:] = [client for client in self.starving if client.entry is not None]
         for client in without_room:
             if client.entry is not None and self.state.has_no_room(client):
                 self.state.tree.leave(client)
                 self._without_room.append(client)
         return found
+
+    def _count(self, client: RoleMember) -> bool:
+        """Charge the client's team for examining it. Returns whether that is beyond the allowance."""
+        team, seats = self.state.seats.counted.get(client, ("", 0))
+        self._refusals[team] += seats
+        return self._refusals[team] > self._allowance
 
     def _parts(self, client: RoleMember, pool: AgentPool, offer: Bundle) -> list[Part]:
         if client.wanted is None or not client.wanted.is_gang:
@@ -152,25 +175,29 @@ class _Run:
         """Whether a client of higher priority in the same group could use the agent. The turn then passes to the next
         in the order, so the team gains nothing against others."""
         state = self.state
-        return any(
-            state.outranks(peer, client)
-            and peer.entry is not None
-            and not isinstance(state.offer_for(peer, pool), str)
-            and not state.suitability.exclusion(peer.wanted, pool.agent_id)
-            for peer in self.ranks.get(state.priority_group(client), ())
-        )
+        for peer in self.ranks.get(state.priority_group(client), ()):
+            if state.outranks(peer, client) and peer.entry is not None:
+                self._count(peer)
+                is_refused = isinstance(state.offer_for(peer, pool), str)
+                if not (is_refused or state.suitability.exclusion(peer.wanted, pool.agent_id)):
+                    return True
+        return False
 
     def finish(self, candidates: list[AgentPool]) -> None:
         """Put the parked clients back. Those without room may still get their reservations."""
         state = self.state
-        for client in (*self._parked, *self._without_room):
-            if state.may_compete(client):
-                state.tree.enter(client)
+        self._put_back((*self._parked, *self._without_room))
         self._may_park = False
         for pool in candidates if self._without_room else ():
             if not pool.is_plain and pool in state.open:
                 self.visit(pool, only_reserved=True)
+        self._put_back(self._beyond_allowance)
         state.runs += bool(self.offers)
+
+    def _put_back(self, clients: Sequence[RoleMember]) -> None:
+        for client in clients:
+            if self.state.may_compete(client):
+                self.state.tree.enter(client)
 
     def _contenders(self, pool: AgentPool, only_reserved: bool) -> Iterator[RoleMember]:
         """Yield the candidate clients in allocation order. The state must not change during the iteration."""

@@ -20,6 +20,7 @@ from mesos_actor.actors.allocator.outstanding_limit import OutstandingOfferLimit
 from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, UNLIMITED, QuotaBook
 from mesos_actor.actors.allocator.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.allocator.role_tree import RoleTree
+from mesos_actor.actors.allocator.seats import Seats
 from mesos_actor.actors.allocator.suitability import Suitability
 from mesos_actor.actors.allocator.team_book import TeamBook
 from mesos_actor.actors.allocator.vectors import Kinds, Vector
@@ -66,13 +67,16 @@ class AllocatorState:
         """The known frameworks with a priority other than 0."""
         self.are_roles_teams: Callable[[], bool] = lambda: False
         """Whether only the members of a team can use its role."""
+        self.team_of: Callable[[RoleMember], str] = lambda _client: ""
+        """The team for which the work of searching for a client counts; empty unless there are several."""
+        self.seats = Seats()
         self.idle = IdleOffers()
         self.last_teams: list[str] = []
         """The top-level roles that went last in the latest allocation, because of their idle offers."""
         self.suitability = Suitability(lambda _demand, _agent: None)
         """The master replaces its `unmet`, because only the master knows the agents' host names."""
-        self.gang_visits = 0
-        """How many more agents the searches for gangs may visit (gangs.py)."""
+        self.gang_visits: dict[str, int] = {}
+        """Team -> the visits of its searches for gangs that are not repaid yet (gangs.py)."""
         self._is_stale = False
         """`totals` differ from those that the tree is ordered by."""
         self._min_millicpus = min_millicpus
@@ -88,6 +92,9 @@ class AllocatorState:
 
     def may_compete(self, client: RoleMember) -> bool:
         """Whether `client` is eligible for offers."""
+        return not client.is_resting and self._asks(client)
+
+    def _asks(self, client: RoleMember) -> bool:
         state = self.frameworks[client.framework_id]
         return (
             state.is_active
@@ -202,7 +209,9 @@ class AllocatorState:
 
     def set_principal(self, state: FrameworkState, principal: str) -> None:
         """Set the owner of a framework, and so the team of its clients."""
-        state.principal, has_moved = principal, False
+        is_new, state.principal, has_moved = state.principal != principal, principal, False
+        if is_new:
+            self.settle_all(state)  # the seats are those of its team
         for client in state.clients.values():
             before, client.team = client.team, self.default_limit.team_of(principal, client.top_role)
             has_moved |= client.team != before and client.holds > 0
@@ -217,7 +226,10 @@ class AllocatorState:
         if client.role not in state.roles:
             client.wanted = None
             self.filters.drop_client(client)
-        if not self.may_compete(client):
+        asks = self._asks(client)
+        if (team := self.team_of(client) if asks else "") or self.seats.counted:
+            self.seats.update(client, team)
+        if not asks or client.is_resting:
             self.tree.leave(client)
         elif client.entry is None:
             self.tree.enter(client)

@@ -14,7 +14,7 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Demand
 
 WORK_PER_BATCH = 40_000
-"""The work of one principal's checks between two batch allocations, or for one explanation. A unit is about 1 us."""
+"""The work of one payer's checks between two batch allocations, or for one explanation. A unit is about 1 us."""
 
 Unmet = Callable[[Demand, AgentId], str | None]
 """Returns the constraint of a demand that an agent does not meet, with the agent's value; or None."""
@@ -22,7 +22,7 @@ Unmet = Callable[[Demand, AgentId], str | None]
 
 class Suitability:
     """Checks agents until its work is used up. After that none is excluded, and frameworks decline instead.
-    A principal may do `work`, and each further one half as much as the last, so none can use up the others'."""
+    A `Wanted.payer` may do `work`, and each further one half as much as the last, so none can use up the others'."""
 
     def __init__(self, unmet: Unmet) -> None:
         self.unmet = unmet
@@ -36,9 +36,9 @@ class Suitability:
     def exclusion(self, wanted: Wanted | None, agent: AgentId) -> str | None:
         """Return why the agent suits none of the demands, or None. Demands that seem met count too: launches are
         deducted by their size alone, and so perhaps from the wrong demand."""
-        if wanted is None or not 0 < wanted.check_work <= self._left - self._spent[wanted.principal]:
+        if wanted is None or not 0 < wanted.check_work <= self._left - self._spent[wanted.payer]:
             return None
         self._left -= wanted.check_work
-        self._spent[wanted.principal] += wanted.check_work
+        self._spent[wanted.payer] += wanted.check_work
         reasons = [self.unmet(demand, agent) for demand in wanted.demands]
         return reasons[0] if all(reasons) else None

@@ -4,14 +4,14 @@ A periodic pass plans for the waiting frameworks (victims.py) and claims the age
 also kills the victims. A **hold** kills nothing: it collects resources as tasks end, for a large task or a gang that
 small tasks would starve. Each team has one hold at a time. A hold claims all agents that it needs at once, and an
 agent has one claim, so holds cannot deadlock. A **wide** hold, on more than a team's equal part of the agents, can be
-displaced by another team's.
+displaced by another team's. Teams take turns in planning and in preempting on an agent (turns.py).
 
 Nothing here is persisted. The agents complete the kills, and a new leader plans again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
 from operator import itemgetter
@@ -32,16 +32,15 @@ from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.consumption import in_offers
 from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
 from mesos_actor.actors.sharing.sites import Sites, has_not_ended, is_ending, tasks_of
+from mesos_actor.actors.sharing.turns import WORK_PER_TURN, ClaimQueue, WorkTurns
 from mesos_actor.actors.sharing.unplaceable import unplaceable_clients
 from mesos_actor.actors.sharing.victims import Holding, Need, Planner, Site
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.ownership import PREEMPTION
 
-WORK_PER_PASS = 5_000
-"""Demands, agents and tasks that one pass examines."""
 WORK_PER_GANG_TASK = 40
-"""By how much the plan for a gang may exceed that, for each of its tasks: it cannot be continued in the next pass."""
+"""By how much the plan for a gang may exceed the work of a turn, for each of its tasks: it cannot be continued."""
 MAX_PLANNED_TASKS = 500
 """Waiting tasks in one plan; the next pass continues."""
 SPARE_SITES = 16
@@ -101,6 +100,7 @@ class Preemption:
         self._unplaceable: set[RoleMember] = set()
         self._unplaceable_until_us = 0
         self._work = 0
+        self._turns = WorkTurns()
         #: what roles have in offers; counted when a pass first needs it
         self._in_offers: dict[Meter, int] | None = None
         self.repeated = RepeatedVictims(self.cluster.frameworks)
@@ -109,6 +109,12 @@ class Preemption:
             self.sites = Sites(tables, self.state, self.repeated)
             self.state.suitability.unmet = self.sites.unmet
             self.state.are_roles_teams = lambda: self.cluster.access.enforced
+            self.state.team_of = self._team_of
+            self._queue = ClaimQueue(self.state)
+
+    def _team_of(self, client: RoleMember) -> str:
+        access, known = self.cluster.access, self.state.frameworks.get(client.framework_id)
+        return access.home_of(known.principal) if access.team_count > 1 and known is not None else ""
 
     @timer("claims")
     def run_pass(self, ctx: Context, _rest: str) -> None:
@@ -120,17 +126,17 @@ class Preemption:
             self._follow_victims(ctx, effort)
             if self._is_over(ctx, effort, ranges):
                 self._end(ctx, effort)
-        self._work, self._in_offers = WORK_PER_PASS, None
+        self._queue.expire(ctx.now_us)
+        self._in_offers = None
         busy = {effort.owner for effort in self.efforts.values()}
         self.pauses = {
             key: one for key, one in self.pauses.items() if key in busy or ctx.now_us < one[1] + MAX_PAUSE_US
         }
         # Early in a term, agents that have not reported yet may have room.
         recovered_us = self.tables.term.since_us + self.settings.quota_recovery_timeout_ms * 1_000
-        if not (self.cluster.not_reregistered and ctx.now_us < recovered_us):
-            self._preempt_all(ctx, ranges)
-            self._hold(ctx, ranges)
-        if self.efforts or self._work <= 0:
+        is_recovering = self.cluster.not_reregistered and ctx.now_us < recovered_us
+        is_finished = is_recovering or self._plan_all(ctx, ranges)
+        if self.efforts or not is_finished:
             self.tables.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _priority_ranges(self, ctx: Context) -> PriorityRanges:
@@ -142,12 +148,35 @@ class Preemption:
 
     # -- beginning
 
-    def _preempt_all(self, ctx: Context, ranges: PriorityRanges) -> None:
-        """Plan for the waiting clients, beginning with those whose last plan is oldest."""
+    def _plan_all(self, ctx: Context, ranges: PriorityRanges) -> bool:
+        """Plan preemptions and then holds, for one team after another. Returns whether the work sufficed for all."""
         waiting = self.state.waiting if self.state.book is not None or self.state.prioritized else ()
         self._retries = {client: self._retries.get(client, 0) for client in waiting}
-        for client, at_us in sorted(self._retries.items(), key=itemgetter(1)):
-            if self._work <= 0 or at_us > ctx.now_us:
+        starving = self._update_starving(ctx, bool(self._wide_holds()))
+        preempting, holding = self._due(ctx, self._retries), self._due(ctx, self._starving)
+        spent, is_finished = 0, True
+        for team in self._turns.order(preempting | holding):
+            if spent >= WORK_PER_TURN:
+                return False
+            self._work = granted = self._turns.begin(team)
+            self._preempt_all(ctx, ranges, preempting.get(team, ()))
+            if team in holding and self.settings.hold_timeout_ms:
+                self._hold(ctx, ranges, holding[team], starving)
+            self._turns.end(team, self._work)
+            spent, is_finished = spent + granted - self._work, is_finished and self._work > 0
+        return is_finished
+
+    def _due(self, ctx: Context, times_us: Mapping[RoleMember, int]) -> dict[str, list[RoleMember]]:
+        """Team -> its clients whose time for a plan has come, earliest first."""
+        due: dict[str, list[RoleMember]] = {}
+        for client, _ in sorted((one for one in times_us.items() if one[1] <= ctx.now_us), key=itemgetter(1)):
+            due.setdefault(self._team_of(client), []).append(client)
+        return due
+
+    def _preempt_all(self, ctx: Context, ranges: PriorityRanges, clients: Iterable[RoleMember]) -> None:
+        waiting = self.state.waiting
+        for client in clients:
+            if self._work <= 0:
                 return
             effort, owner = self.efforts.get(client), self._owner(client, is_hold=False)
             if client in waiting and (effort is None or effort.is_hold) and not self._is_paused(ctx, owner):
@@ -164,26 +193,39 @@ class Preemption:
         yielding = {
             pool for one in holds if is_guaranteed or group_of(one.client) == group_of(client) for pool in one.claims
         }
-        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
+        needs, queue = needs if justified and needs[0].demand.gang else justified, self._queue
+        barred = queue.barred(client, is_guaranteed) if needs else ()
+        sites = self._plan(ctx, client, planner, needs, yielding, barred)
+        queue.has_planned(client, bool(sites))
+        timeout_us = self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US
+        may_be_next = needs and not sites and queue.has_room(client, is_guaranteed)
+        if may_be_next and (blocked := queue.blockers(client, self.state.claims)):
+            again = Planner(self.state, client, True, self._offered)
+            later = self._plan(ctx, client, again, needs, yielding.union(blocked), barred)
+            queue.add(client, (site.pool for site in later), is_guaranteed, ctx.now_us + timeout_us + 2 * RETRY_US)
         until_us = ctx.now_us + 3 * RETRY_US if planner.has_spared and not sites else 0
         self.cluster.frameworks[client.framework_id].meets_protection_until_us = until_us
         if not sites:
             return False
-        effort = _Effort(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
+        effort = _Effort(client, owner, ctx.now_us, timeout_us)
         self._claim(ctx, effort, sites)
         for site in sites:
             for victim in site.victims:
                 self._evict(ctx, effort, site.pool.agent_id, victim)
         return True
 
-    def _hold(self, ctx: Context, ranges: PriorityRanges) -> None:
-        """Start a hold for the client that has starved longest, in each team that has none."""
-        holds, filled = [effort for effort in self.efforts.values() if effort.is_hold], self.state.filled
-        agents, teams = len(self.state.agents if filled is None else filled.teams.hosts), self.cluster.access.team_count
-        wide, busy = [one for one in holds if len(one.claims) * teams > agents], {one.owner for one in holds}
-        starving = self._update_starving(ctx, bool(wide))
-        for client, at_us in sorted(self._starving.items(), key=itemgetter(1)):
-            if self._work <= 0 or at_us > ctx.now_us or not self.settings.hold_timeout_ms:
+    def _wide_holds(self) -> list[_Effort]:
+        filled, teams = self.state.filled, self.cluster.access.team_count
+        agents = len(self.state.agents if filled is None else filled.teams.hosts)
+        return [one for one in self.efforts.values() if one.is_hold and len(one.claims) * teams > agents]
+
+    def _hold(
+        self, ctx: Context, ranges: PriorityRanges, clients: Iterable[RoleMember], starving: Container[RoleMember]
+    ) -> None:
+        """Start a hold for the first of `clients` that can have one, for each owner that has none."""
+        wide, busy = self._wide_holds(), {one.owner for one in self.efforts.values() if one.is_hold}
+        for client in clients:
+            if self._work <= 0:
                 return
             if (owner := self._owner(client, is_hold=True)) in busy:
                 continue
@@ -249,20 +291,27 @@ class Preemption:
         return needs
 
     def _plan(
-        self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need], yielding: Container[AgentPool] = ()
+        self,
+        ctx: Context,
+        client: RoleMember,
+        planner: Planner,
+        needs: list[Need],
+        yielding: Container[AgentPool] = (),
+        barred: Container[AgentPool] = (),
     ) -> list[Site]:
-        """The agents to claim; empty if nothing needs to end, or if that would not help. The holds on the agents in
-        `yielding` may end."""
+        """The agents to claim; empty if nothing needs to end, or if that would not help. The claims on the agents in
+        `yielding` may end, and those in `barred` are not used."""
         if not needs:
             return []
         count, is_gang = sum(need.count for need in needs), needs[0].demand.gang
         self._work += count * is_gang * WORK_PER_GANG_TASK
-        sites = list(islice(self._candidates(ctx, client, planner, needs, yielding), count + SPARE_SITES))
+        found = (one for one in self._candidates(ctx, client, planner, needs, yielding) if one.pool not in barred)
+        sites = list(islice(found, count + SPARE_SITES))
         self._work -= count * is_gang * WORK_PER_GANG_TASK
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
-        needed = [
-            site for site in sites if site.victims or (site.tasks and site.pool in yielding and not planner.evicts)
-        ]
+        # A hold yields to a guarantee by itself.
+        claims = ((site, self.state.claims.get(site.pool)) for site in sites if site.tasks)
+        needed = [site for site, claim in claims if site.victims or (claim and not (claim.is_weak and planner.evicts))]
         if not needed or (is_gang and placed < count):
             return []
         return [site for site in sites if site.tasks] if is_gang else needed
@@ -283,7 +332,7 @@ class Preemption:
             possible = [need for need in needs if _contains(pool.total_vector, need.shape)]
             holders = {one for need in possible for one in planner.evictable(need.shape, pool.taken)}
             if holders or any(_contains(pool.free_vector, need.shape) for need in possible):
-                self._work -= sum(len(need.demand.constraints) for need in possible)
+                self._work -= 0 if client.wanted is None else client.wanted.constraint_work
                 if not all(self.sites.unmet(need.demand, pool.agent_id) for need in possible):
                     self._work -= len(self.cluster.agents[pool.agent_id].tasks)
                     yield self.sites.site(client, pool, holders, planner.evicts)

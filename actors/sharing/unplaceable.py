@@ -9,29 +9,30 @@ from mesos_actor.actors.sharing.sites import Sites
 from mesos_actor.protocol.messages.values import Demand
 
 MAX_WORK = 20_000
-"""Agents and constraints that one search examines. Demand that is left unexamined counts as placeable."""
+"""Agents and constraints that one search examines, in equal parts for the teams. Other demand counts as placeable."""
 
 
 def unplaceable_clients(state: AllocatorState, sites: Sites) -> set[RoleMember]:
     """Return the waiting clients for which every active agent is too small, is excluded by their constraints or would
     be declined, and those whose gang is too large for the other agents together."""
-    work = MAX_WORK
+    teams = dict.fromkeys(map(state.team_of, state.waiting))
+    left = dict.fromkeys(teams, MAX_WORK // max(1, len(teams)))
 
     def has_room(client: RoleMember, demand: Demand, shape: Vector, count: int) -> bool:
-        nonlocal work
+        team = state.team_of(client)
         for pool in state.agents.values():
-            work -= 1 + len(demand.constraints)
+            left[team] -= 1 + len(demand.constraints)
             fitting = (total // amount for total, amount in zip(pool.total_vector, shape, strict=True) if amount)
             room = min(fitting, default=count) if pool.active else 0
             if room and not (sites.unmet(demand, pool.agent_id) or sites.would_decline(client, demand, pool.agent_id)):
                 count -= 1 if demand.spread else room
-            if count <= 0 or work <= 0:
+            if count <= 0 or left[team] <= 0:
                 return True
         return False
 
     found = set()
     for client in sorted(state.waiting, key=lambda one: (-state.priority_of(one), one.framework_id, one.role)):
-        if (wanted := client.wanted) is not None and work > 0:
+        if (wanted := client.wanted) is not None and left[state.team_of(client)] > 0:
             rooms = (has_room(client, one, shape, n if wanted.is_gang else 1) for one, shape, n in wanted.missing())
             if not (all if wanted.is_gang else any)(rooms):
                 found.add(client)

@@ -1,0 +1,134 @@
+"""One team tries to use up the leader's work for searches and plans, and to keep agents claimed."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from functools import partial
+from unittest.mock import Mock, patch
+
+import pytest
+
+from mesos_actor.actors.allocator import run, seats
+from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
+from mesos_actor.actors.allocator.state import AllocatorState
+from mesos_actor.actors.framework import Framework, command_task
+from mesos_actor.actors.sharing import preemption, turns
+from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.messages.values import Demand, Offer
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.testing import Run, SimCluster
+from tests.actors.allocator.test_quota_book import build, quota
+from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
+from tests.simulation.checks.test_starvation import among_teams
+
+
+class Wisher(Framework):
+    """Declares `demands`, and declines every offer."""
+
+    def __init__(self, *demands: Demand) -> None:
+        self.demands = demands
+        self.roles = tuple(dict.fromkeys(one.role for one in demands))
+
+    def on_registered(self, framework_id: str) -> None:
+        self.request_demand(self.demands)
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        self.decline(offers, 0)
+
+
+def wishes(sim: SimCluster, roles: int, shapes: int, shape: str) -> None:
+    """The team `lab` declares this many shapes in each of this many roles."""
+    demands = [Demand(Role(f"lab/{n}"), Resources.parse(shape), 1) for n in range(roles)] * shapes
+    sim.add_framework(lambda: Wisher(*demands), principal="eve")
+    sim.run(0.5)
+    assert any(len(one.demands) == len(demands) for one in sim.leader.cluster.frameworks.values())
+
+
+def test_a_gang_that_fits_nowhere_is_given_up_and_stops_no_search_of_another_team() -> None:
+    allocator, shape = build(["cpus:4;mem:400"] * 40, ["first", "second"]), Resources.of(cpus=1)
+    unmet = Mock(side_effect=lambda demand, _agent: "unmet" if demand.constraints else None)
+    allocator.policy.state.team_of, allocator.policy.state.suitability.unmet = lambda client: client.role, unmet
+    costly = Demand(Role("first"), shape, 1, gang=True, constraints=tuple(f"a=={n}" for n in range(100)))
+    allocator.set_demand(FrameworkId("first"), [costly] * 100)
+    allocator.set_demand(FrameworkId("second"), [Demand(Role("second"), shape, 2, gang=True)])
+
+    assert [one.role for one in allocator.allocate_all(0, random.Random(1))] == ["second"]
+    assert unmet.call_count == 20 * 100 + 1
+
+
+def test_plans_that_find_nothing_delay_no_preemption_of_another_team(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (preemption, turns):
+        monkeypatch.setattr(module, "WORK_PER_TURN", 10)
+    sim = among_teams(1, default_limit_permille=1_000)
+    flood = submit(sim, 4, 999, "lab", by="eve")
+    sim.until(lambda: running(flood) == 4)
+    set_quotas(sim, quota("ads", "cpus:1"))
+    wishes(sim, 40, 10, "mem:5000")
+    assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann"), 0.8) == "finished"
+
+
+def test_an_allocation_examines_a_bounded_part_of_a_teams_demand_and_all_get_turns(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(seats, "SEATS_PER_TEAM", 8)
+    monkeypatch.setattr(run, "REFUSALS_PER_RUN", 0)
+    monkeypatch.setattr(run, "REFUSALS_PER_AGENT", 1)
+    sim = among_teams(7)
+    wishes(sim, 12, 5, "mem:5000")
+    allocator = sim.leader.allocator
+    assert isinstance(allocator, DrfAllocator)
+    with patch.object(AllocatorState, "offer_for", autospec=True, side_effect=AllocatorState.offer_for) as examine:
+        allocator.allocate_all(0, random.Random(1))
+    assert examine.call_count <= 8  # not 12 roles on 7 agents
+    allocator.check()
+    assert outcome(sim, submit(sim, 1, 0.1, "lab", by="mallory"), 15) == "finished"
+
+
+class Rung(Framework):
+    """Runs a task with most of the host's memory, once the next lower priority has launched its own."""
+
+    roles = ("lab",)
+    shape = Resources.of(cpus=0.1, mem=600)
+
+    def __init__(self, host: str, priority: int, launches: dict[str, int]) -> None:
+        self.host, self.priority, self.launches = host, priority, launches
+
+    def on_registered(self, framework_id: str) -> None:
+        self.suppress()
+        self.on_timer("wait")
+
+    def on_timer(self, name: str) -> None:
+        if self.launches[self.host] < self.priority:
+            self.set_timer("wait", 0.02)
+        else:
+            self.request_demand([Demand(Role("lab"), self.shape, 1, constraints=(f"hostname=={self.host}",))])
+            self.revive()
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        if self.launches[self.host] != self.priority:
+            self.decline(offers, 999)
+            return
+        self.launches[self.host] += 1
+        self.accept(offers[0], [command_task("t", ["stubborn"], self.shape, kill_grace_s=999)])
+
+
+@pytest.mark.parametrize("hosts", [1, 2])
+def test_a_chain_of_one_teams_preemptions_lets_a_guarantee_have_its_turn(hosts: int) -> None:
+    """On two hosts, the chains never pause at the same time, and a gang needs both."""
+    sim = among_teams(0, default_limit_permille=1_000, preemption_max_grace_ms=2_000)
+    for _ in range(hosts):
+        sim.add_agent(
+            "cpus:4;mem:1024", runs=lambda one: Run(duration_us=None, ignores_term="stubborn" in one.command.argv)
+        )
+    sim.add_agent("cpus:8")  # keeps the guarantee free, where no task fits
+    flood = submit(sim, hosts, 999, "lab", 99, "eve", cpus=2, constraints=["hostname:UNIQUE"])
+    sim.until(lambda: running(flood) == hosts)
+    set_quotas(sim, quota("ads", f"cpus:{3 * hosts}"))
+    launches = {f"host{number}": 0 for number in range(hosts)}
+    for host in launches:
+        for priority in range(6):
+            sim.add_framework(partial(Rung, host, priority, launches), principal="eve")
+        sim.run(0.7)
+    ads = submit(sim, hosts, 999, "ads", by="ann", cpus=3, gang=hosts > 1)
+    sim.until(lambda: running(ads) == hosts, 5)

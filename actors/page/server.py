@@ -44,6 +44,8 @@ MAX_STREAMS, MAX_STREAMS_PER_PRINCIPAL = 1_000, 200
 MAX_QUERY_CHARS = 2_000
 ROWS_PER_TILE, ROWS_PER_REQUEST = 10, 1_000
 """The cost of encoding a tile anew, and of the tick that a request causes, in scanned rows."""
+ROWS_PER_READ, BYTES_PER_ROW = 100, 64
+"""The cost of a task's output, which counts only among several teams."""
 VIEW_ROWS_PER_S = 25_000
 """A view that scans more rows than this is rebuilt less often than once a second."""
 MEDIA_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -176,8 +178,16 @@ class Page:
     def on_file_data(self, ctx: Context, sender: Address, message: FileData) -> None:
         number = message.operation_id.removeprefix(PREFIX).partition("-")[0]
         stream = self.streams.get(int(number)) if number.isascii() and number.isdigit() else None
-        if stream is not None and stream.output is not None and (piece := stream.output.take(sender, message)):
-            ctx.send(HTTP, HttpChunks(int(number), (event("output", msgspec.json.encode(piece)),)))
+        if stream is None or stream.output is None:
+            return
+        team, data = self._feed.mirror.access.timed_team(stream.principal), b""
+        if team and not self._budget.allows(team, ctx.now_us):  # many reads may have begun while it did
+            stream.output.drop(message)
+        elif piece := stream.output.take(sender, message):
+            data = msgspec.json.encode(piece)
+            ctx.send(HTTP, HttpChunks(int(number), (event("output", data),)))
+        if team:
+            self._budget.spend(team, ROWS_PER_READ + (len(message.data) + len(data)) // BYTES_PER_ROW, ctx.now_us)
 
     def refused(self, ctx: Context, sender: Address, message: Refused) -> bool:
         """Handle a refusal and return whether it concerns the page. A refused poll is repeated in its time."""
@@ -281,7 +291,8 @@ class Page:
         # A new leader numbers the tasks anew, so the number of the last view can be another task's.
         if task is not None and (task.framework_id, task.task_id) == (stream.query["id"], stream.query["task"]):
             stream.output = stream.output or OutputReader(f"{PREFIX}{exchange}")
-            if notice := stream.output.ask(ctx, sight, task):
+            may_ask = not sight.state.access.timed_team(stream.principal) or self._budget.allows(team, ctx.now_us)
+            if may_ask and (notice := stream.output.ask(ctx, sight, task)):
                 chunks.append(event("output", msgspec.json.encode(notice)))
         return chunks
 

@@ -246,6 +246,21 @@ def test_output_is_followed_to_its_end_and_only_for_those_who_may_read_it() -> N
     assert len(reads) == count
 
 
+def test_a_team_pays_for_the_output_that_its_pages_follow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "BYTES_PER_ROW", 1)
+    sim = cluster(1, runs=lambda launch: Run(duration_us=9_000_000, stdout=b"\1" * 60_000))
+    make_teams(sim)
+    batch = submit(sim, "batch", {"name": "b", "role": "web", "task": [{"name": "t", "command": ["x"]}]}, "ann")
+    gateway = page_server(sim, "gateway")
+    pages = [SimPage(gateway, "ann", view="task", id=batch, task="t.0") for _ in range(5)]
+
+    def served_after(seconds: float) -> int:
+        sim.run(seconds)
+        return sum(bool(page.read()) and any(one.get("text") for one in page.output) for page in pages)
+
+    assert (served_after(3), served_after(15)) == (3, 5)
+
+
 def test_the_use_before_the_server_started_is_reconstructed() -> None:
     sim = cluster(1)
     submit(sim, "batch", {"name": "b", "role": "ml", "task": [{"name": "t", "command": ["sleep", "30"], "cpus": 2}]})

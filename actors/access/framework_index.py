@@ -1,10 +1,11 @@
-"""An index of frameworks by owner and by top-level role, so that a team's query need not visit the others."""
+"""An index of frameworks by owner, top-level role and name, so that a query need not visit the others."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.access import qualified_name
+from mesos_actor.protocol.ids import FrameworkId, dns_name
 from mesos_actor.protocol.messages.values import FrameworkInfo
 
 Key = tuple[str, str]
@@ -20,7 +21,7 @@ class FrameworkIndex:
     def put(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
         """Enter a framework, or its new info."""
         self.drop(framework_id)
-        self._keys[framework_id] = _keys(info.principal, info.roles)
+        self._keys[framework_id] = _keys_of(info)
         for key in self._keys[framework_id]:
             self._ids.setdefault(key, {})[framework_id] = None
 
@@ -33,11 +34,28 @@ class FrameworkIndex:
 
     def is_index_of(self, infos: Mapping[FrameworkId, FrameworkInfo]) -> bool:
         """Whether exactly these frameworks are entered, with these infos. Slow; for the master's self-check."""
-        return self._keys == {name: _keys(info.principal, info.roles) for name, info in infos.items()}
+        return self._keys == {name: _keys_of(info) for name, info in infos.items()}
 
     def find(self, principal: str, roles: Iterable[str]) -> list[FrameworkId]:
         """Return the frameworks that `principal` owns, or that have the same top-level role as one of `roles`."""
         return list(dict.fromkeys(one for key in _keys(principal, roles) for one in self._ids.get(key, ())))
+
+    def named(self, name: str) -> Collection[FrameworkId]:
+        """Return the frameworks whose `dns_name` is `name`."""
+        return self._ids.get(("name", name), ())
+
+    def with_ending(self, ending: str) -> Collection[FrameworkId]:
+        """Return the frameworks whose `ending_of` is `ending`."""
+        return self._ids.get(("ending", ending), ())
+
+
+def ending_of(roles: Sequence[str]) -> str:
+    """The `.ROLE` that may follow the name of a framework with these roles, as a `dns_name`."""
+    return dns_name(qualified_name("", roles))
+
+
+def _keys_of(info: FrameworkInfo) -> tuple[Key, ...]:
+    return *_keys(info.principal, info.roles), ("name", dns_name(info.name)), ("ending", ending_of(info.roles))
 
 
 def _keys(principal: str, roles: Iterable[str]) -> tuple[Key, ...]:

@@ -13,16 +13,19 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any
 
+from mesos_actor.actors.access.framework_index import ending_of
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.protocol.access import Access, qualified_name
 from mesos_actor.protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
 from mesos_actor.protocol.messages.discovery import NamedPort
+from mesos_actor.protocol.resources.entry import MAX_ROLE_CHARS
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""
+MAX_ENDING_CHARS = 1 + 2 * MAX_ROLE_CHARS
+"""A dot and the longest `dns_name` of a role or a framework. Lower case can double a name's length."""
 
 Row = dict[str, Any]
 Source = tuple[FrameworkEntry, str]
@@ -66,14 +69,23 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
-    wanted, seen = dns_name(service), list(viewer.frameworks())
-    found = _among_teams(cluster.access, seen, wanted) if cluster.access.enforced else _named(seen, wanted)
+    found = (_among_teams if cluster.access.enforced else _named)(viewer, cluster, dns_name(service))
     found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
     return [source for source in owned if source[0].info.name == service] or owned
 
 
-def _named(frameworks: list[FrameworkEntry], wanted: str) -> list[Source]:
+def _endings(name: str) -> list[str]:
+    """Each end of `name` that begins with a dot, longest first."""
+    return [name[at:] for at in range(max(0, len(name) - MAX_ENDING_CHARS), len(name)) if name[at] == "."]
+
+
+def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
+    # A DNS server asks for any name that anybody sends, so an unknown one must be cheap. A team's own frameworks are
+    # visited instead, or another team could make it pay for thousands of the same name.
+    names = (wanted, *(one[1:] for one in _endings(wanted)))
+    ids = chain.from_iterable(map(cluster.framework_index.named, names))
+    frameworks = filter(None, map(cluster.frameworks.get, ids)) if viewer.sees_all else viewer.frameworks()
     found: list[Source] = []
     for framework in frameworks:
         name = dns_name(framework.info.name)
@@ -84,22 +96,27 @@ def _named(frameworks: list[FrameworkEntry], wanted: str) -> list[Source]:
     return found
 
 
-def _among_teams(access: Access, frameworks: list[FrameworkEntry], wanted: str) -> list[Source]:
+def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     """Like `_named`. A name that ends in a top-level role is only for that role's frameworks, and for those of
     principals with the right `all`. Only these also keep a name that several teams have."""
-    roles = {(role,) for role in access.top_roles} | {one.info.roles[:1] for one in frameworks}
-    endings = map(dns_name, {qualified_name("", one) for one in roles})
-    ending = max((one for one in endings if wanted.endswith(one)), key=len, default="")
+    access = cluster.access
+    listed = {ending_of((role,)) for role in access.top_roles}
+
+    def is_ending(text: str) -> bool:
+        ids = cluster.framework_index.with_ending(text)
+        return text in listed or any(one in cluster.frameworks and viewer.sees(one) for one in ids)
+
+    ending = next(filter(is_ending, _endings(wanted)), "")
 
     def is_in_role(source: Source) -> bool:
-        return dns_name(qualified_name("", source[0].info.roles)) == ending
+        return ending_of(source[0].info.roles) == ending
 
     def is_operators(source: Source) -> bool:
         return access.has(source[0].info.principal, "all")
 
-    found = _named(frameworks, wanted)
+    found = _named(viewer, cluster, wanted)
     if ending:
-        qualified = list(filter(is_in_role, _named(frameworks, wanted.removesuffix(ending))))
+        qualified = list(filter(is_in_role, _named(viewer, cluster, wanted.removesuffix(ending))))
         found = qualified or [source for source in found if is_in_role(source) or is_operators(source)]
     is_disputed = len({access.home_of(source[0].info.principal) for source in found}) > 1
     return list(filter(is_operators, found)) if is_disputed else found

@@ -141,6 +141,14 @@ def test_tasks_of_other_frameworks_are_named_as_in_mesos_dns() -> None:
     assert rows(sim, "db") == []
 
 
+def test_an_unknown_name_visits_no_framework() -> None:
+    sim = serving()
+    (framework,) = sim.leader.cluster.frameworks.values()
+    del framework.info
+
+    assert rows(sim, "unknown.name") == []
+
+
 def test_the_delay_is_bounded() -> None:
     with pytest.raises(InvalidInput, match=r"shutdown_delay: '1h' is longer than 600 s"):
         service_spec(WEB | {"shutdown_delay": "1h"})

@@ -12,7 +12,6 @@ import gc
 import json
 import os
 import signal
-import socket
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,6 +21,7 @@ from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY
 from mesos_actor.actors.reservations.agent_resources import RESOURCES_KEY
 from mesos_actor.apps.daemon.config import ProcessRole, StartConfig, own_hosts, own_master, part_of
 from mesos_actor.apps.daemon.master_gateway import check_certificate, master_gateway
+from mesos_actor.apps.daemon.own_address import bracketed, own_address
 from mesos_actor.apps.daemon.reload import SettingsPort
 from mesos_actor.apps.daemon.systemd import notify_ready, take_notify_socket
 from mesos_actor.protocol.errors import (
@@ -123,19 +123,19 @@ class Daemon:
         """Return the listen address and the advertised host. A master advertises its host in the master list."""
         if self.config.on_loopback:
             bind = self.config.bind or LOOPBACK
-            return f"tcp://{_bracketed(bind)}:{port}", self.config.advertise or self._listed_host()
+            return f"tcp://{bracketed(bind)}:{port}", self.config.advertise or self._listed_host()
         bind = self.config.bind or "0.0.0.0"
         wild = bind in ("0.0.0.0", "::")
         advertise = self.config.advertise or self._listed_host()
         if not advertise and wild:
-            advertise = _own_address(self.config.masters)
-        return f"tcp://{_bracketed(bind)}:{port}", advertise
+            advertise = own_address(self.config.masters)
+        return f"tcp://{bracketed(bind)}:{port}", advertise
 
     def _listed_host(self) -> str:
         """Return the host of our entry in the master list if there are several masters, otherwise empty."""
         if self.part.role != "master" or len(self.config.masters) < 2:
             return ""
-        return _bracketed(
+        return bracketed(
             host_and_port("masters", own_master(self.config, self.part, own_hosts(self.config.masters)))[0]
         )
 
@@ -478,24 +478,3 @@ class Daemon:
         # An agent accepts connections now, but joins the cluster only when a master admits it, which is logged.
         looking = ", looking for a master" if self.part.role == "agent" else ""
         say(f"ready: {kind} at {where}{looking}")
-
-
-def _bracketed(host: str) -> str:
-    return f"[{host}]" if ":" in host and not host.startswith("[") else host
-
-
-def _own_address(masters: tuple[str, ...]) -> str:
-    """Return the local address on the route to the first routable master. Sends no packets."""
-    for one in masters:
-        host, port = host_and_port("masters", one)
-        try:
-            family, kind, protocol, _, place = socket.getaddrinfo(host, port or 1, type=socket.SOCK_DGRAM)[0]
-            with socket.socket(family, kind, protocol) as probe:
-                probe.connect(place)
-                return _bracketed(str(probe.getsockname()[0]))
-        except OSError:
-            continue
-    raise ConfigError(
-        f"advertise: no route to any of {', '.join(masters) or 'no masters'} tells under which address others reach "
-        "this host; give it with --advertise"
-    )

@@ -68,7 +68,8 @@ class ByOrigin(Generic[T]):
         self._of.setdefault(origin, {})[connection] = None
         if len(self.origins) <= self._limit:
             return None
-        self.discard(oldest := next(iter(max(self._of.values(), key=len))))
+        most = max(self._of.values(), key=len)
+        self.discard(oldest := next(iter(most)))
         return oldest
 
     def discard(self, connection: T) -> None:

@@ -122,6 +122,7 @@ class Registration:
                 ctx.warn("stale_term", sender=sender, term=term, newest_term=self.term)
                 return None
             self.term = term
+        self._streams.task_number = max(self._streams.task_number, getattr(order, "task_number", 0))
         return sender
 
     def asked_master(self, ctx: Context, sender: Address, _message: Message) -> Address | None:
@@ -264,6 +265,8 @@ class Registration:
             self.identity = identity
             ctx.persist(IDENTITY_KEY, identity)
         self.master = self._search.current = sender
+        known_number = self._streams.task_number if mine.term == message.term else 0  # a reply can be repeated
+        self._streams.task_number = max(known_number, message.task_number)
         self._search.found()
         self.connected, self.seeking, self._asked = True, False, False
         self._ping_timeout_us = max(message.ping_timeout_ms, _MIN_PING_TIMEOUT_MS) * 1_000

@@ -308,7 +308,7 @@ class StatusUpdates:
     ) -> None:
         """Report a drop once, without an update id. If it is lost, re-registration or reconciliation reports it."""
         status = self._dropped(ctx, task_id, reason, text, state)
-        ctx.send(to, Update(framework_id, status, state.value))
+        ctx.send(to, Update(framework_id, status, state.value, task_number=self.streams.task_number))
 
     def _dropped(self, ctx: Context, task_id: TaskId, reason: Reason, text: str, state: TaskState) -> Status:
         agent_id = self._registration.agent_id

@@ -13,7 +13,7 @@ differences from Mesos (src/slave/task_status_update_manager.cpp):
 4. After a timeout the whole window is resent, oldest first, and the timeout doubles. Nothing is sent while the master
    is disconnected; everything is sent at once when it returns.
 5. Every message carries the newest state in `latest_state`, so the master frees resources even while an older update is
-   unacknowledged.
+   unacknowledged. If the window has no room for a terminal update, the oldest is therefore resent at once.
 6. The acknowledgement of a terminal update closes the stream.
 
 The acknowledgement of a non-terminal update may be persisted a little later (`unsaved`), which saves a write for short
@@ -44,6 +44,9 @@ WINDOW = 16
 MAX_PENDING = 32
 """Limit on pending updates per stream. Beyond it an executor's update is not acknowledged, so the executor retries. A
 terminal update is always accepted."""
+
+MAX_PENDING_BYTES = 8 << 20
+"""The same for their data. All pending updates are in one record, which has a limit on its size."""
 
 MAX_RECEIVED = 64
 """Executor update ids remembered per stream; covers at least the pending updates."""
@@ -147,6 +150,8 @@ class UpdateStreams:
         self._due: list[tuple[int, int, Stream]] = []
         self._ties = itertools.count()
         self.connected = False
+        self.task_number = 0
+        """For `Update.task_number`."""
         self.streams: dict[TaskKey, Stream] = {}
         self.unsaved: dict[TaskKey, Stream] = {}
         """Streams whose last acknowledgement, or an unsent RUNNING, is not in their record yet."""
@@ -188,9 +193,9 @@ class UpdateStreams:
             return UpdateVerdict.DUPLICATE
         if state not in TRANSITIONS[stream.state]:
             return UpdateVerdict.TOO_LATE
-        if len(stream.pending) >= MAX_PENDING and state not in TERMINAL:
-            return UpdateVerdict.FULL
-        return UpdateVerdict.NEW
+        pending = stream.pending
+        is_full = len(pending) >= MAX_PENDING or sum(len(one.data) for one in pending) >= MAX_PENDING_BYTES
+        return UpdateVerdict.FULL if is_full and state not in TERMINAL else UpdateVerdict.NEW
 
     def add(self, stream: Stream, status: Status, now_us: int, name: str = "") -> Update | None:
         """Append `status` to the stream. Returns the update to forward now, if any.
@@ -213,7 +218,7 @@ class UpdateStreams:
         pending = stream.pending
         pending.append(status)
         if not self.connected or stream.in_flight != len(pending) - 1 or stream.in_flight >= WINDOW:
-            return None
+            return self._update(stream, 0) if self.connected and stream.terminal else None
         if not stream.in_flight:
             self._arm_anew(stream, now_us)
         stream.in_flight += 1
@@ -324,7 +329,8 @@ class UpdateStreams:
         status = stream.pending[position]
         if position:
             status = replace(status, after_update_id=stream.pending[position - 1].update_id)
-        return Update(stream.framework_id, status, stream.state.value, latest_healthy=stream.healthy)
+        state, number = stream.state.value, self.task_number
+        return Update(stream.framework_id, status, state, latest_healthy=stream.healthy, task_number=number)
 
     def _arm_anew(self, stream: Stream, now_us: int) -> None:
         stream.retries_us.reset()

@@ -359,8 +359,9 @@ class Launches:
         agent, term = grant.agent, self.term.number
         agent.send_access(ctx, term, self.cluster.access)
         version = "" if agent.ledger is None else agent.ledger.version
-        order = RunTasks(term, framework.framework_id, framework.info, grant.role, tasks, version, grant.origin)
-        ctx.send(agent.address, replace(order, secrets=secrets) if secrets else order)
+        info, number = framework.info, self.cluster.last_number
+        order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)
+        ctx.send(agent.address, order)
 
     def _denial(self, framework: FrameworkEntry, grant: _Grant, task: Task, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch the task, or another task of its group."""

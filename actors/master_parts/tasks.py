@@ -57,6 +57,10 @@ class Tasks:
             if task.agent_id != agent.agent_id:
                 self._silence(ctx, agent, message)
                 return
+            if 0 < message.task_number < task.number and task.state is TaskState.STAGING:
+                # Otherwise the end of an earlier task would free the resources of this one, which then runs uncounted.
+                ctx.log("update_before_launch", agent=agent.agent_id, task=status.task_id, state=status.state)
+                return
             self.valid[Update] += 1
             status = task.with_killer(status)
             latest = _REPORTED.get(message.latest_state, status.state)

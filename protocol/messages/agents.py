@@ -126,6 +126,8 @@ class Registered(Message, frozen=True):
     """The access table, if it is enforced."""
     keeps_history: bool = False
     """Whether the agent should record its tasks for the history; see ReportHistory."""
+    task_number: int = 0
+    """As in RunTasks."""
 
 
 class RegistrationPartReceived(Message, frozen=True):
@@ -167,6 +169,8 @@ class RunTasks(Message, frozen=True):
     """Set if the leader keeps a history."""
     secrets: Many[SecretValue] = ()
     """The secrets that the tasks name."""
+    task_number: int = 0
+    """The leader numbers its tasks in order, and has given none a higher number yet: see `Update.task_number`."""
 
 
 class ReconcileTasks(Message, frozen=True):
@@ -176,6 +180,8 @@ class ReconcileTasks(Message, frozen=True):
     term: Term
     tasks: Many[tuple[Id[FrameworkId], Id[TaskId]]] = ()
     executors: All[tuple[Id[FrameworkId], Id[ExecutorId]]] = ()
+    task_number: int = 0
+    """As in RunTasks."""
 
 
 class RecallTasks(Message, frozen=True):

@@ -212,6 +212,9 @@ class Update(Message, frozen=True):
     """Master to framework only: the current address of the task's agent, which can change when the agent restarts."""
     latest_healthy: bool | None = None
     """From an agent: the task's current health, which may be newer than `status`."""
+    task_number: int = 0
+    """From an agent: the highest `task_number` that it has received from this leader; 0: none. An update is not about a
+    task with a higher number, but about an earlier one with the same id."""
 
 
 class FromExecutor(Message, frozen=True):

@@ -206,6 +206,11 @@ def fits(task: Task, executors: Mapping[ExecutorId, ExecutorInfo], offered: Reso
         running = executors.get(executor.executor_id)
         if running is None:
             needed = needed + executor.resources
+            if needed - executor.resources != task.resources:  # the sum of ranges and of sets is their union
+                return (
+                    offered,
+                    f"Task and its executor name the same port or item: {task.resources} and {executor.resources}",
+                )
         elif running != executor:
             return offered, (
                 "ExecutorInfo is not compatible with existing ExecutorInfo with same ExecutorID:"

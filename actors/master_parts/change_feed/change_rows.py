@@ -14,7 +14,6 @@ from mesos_actor.actors.master_parts.inspection.queries import agent_state
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
-from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES
 from mesos_actor.protocol.messages.operations import ResourceState
 from mesos_actor.protocol.messages.values import Condition
 from mesos_actor.protocol.messages.watching import (
@@ -26,21 +25,17 @@ from mesos_actor.protocol.messages.watching import (
     RoleRow,
     TaskRow,
 )
-from mesos_actor.protocol.resources.operations import MAX_ROLE_BYTES
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_ROWS = 400
 """Rows of one message: about a millisecond's work."""
-MAX_WEIGHT = 1_300
-"""Limit on the total size of one message's rows, in units of 12 KB, to stay below 16 MiB (MAX_MESSAGE_BYTES)."""
-UNIT_BYTES = 12_000
-TASK_WEIGHT, LONG_TASK_WEIGHT, WEIGHT = 1, 5, 8
-"""Maximum row weights: of a task with a short history and no labels; of any task; of an agent, framework or
-executor."""
-SHORT_HISTORY = 5
+MAX_PAGE_BYTES = 1 << 20
+"""The rows of one message exceed this size by at most one row."""
 MAX_DEMANDS = 5
 MAX_COMMAND = 1_000
 """Limit on the characters sent of an executor's command."""
+
+_encode = msgspec.msgpack.Encoder().encode
 
 
 class Rows:
@@ -73,33 +68,36 @@ class Rows:
     def page(self, changed: Sequence[Changed]) -> tuple[dict[str, Any], int]:
         """Return the fields of a Changes message for as many of `changed` as fit, and their number."""
         found: dict[str, list[Any]] = {}
-        room, weight = MAX_ROWS, MAX_WEIGHT
+        room, size_bytes = MAX_ROWS, 0
         for one in dict.fromkeys(changed):
-            if room <= 0 or weight <= 0:
+            if room <= 0 or size_bytes >= MAX_PAGE_BYTES:
                 return _fields(found), changed.index(one)
-            if isinstance(one, TaskEntry):
-                found.setdefault("tasks", []).append(self.task(one))
-                weight -= LONG_TASK_WEIGHT if one.summary.labels or len(one.history) > SHORT_HISTORY else TASK_WEIGHT
-            elif isinstance(one, int):
-                found.setdefault("no_tasks", []).append(one)
-                continue
-            elif isinstance(one, str):
-                self._offer(OfferId(one), found)
-            else:
-                self._other(one, found)
-                weight -= WEIGHT
-            room -= 1
-            if self.cluster.has_ledgers:
-                weight -= self._reservations_weight(one)
+            name, row = self._row(one)
+            found.setdefault(name, []).append(row)
+            if not isinstance(one, int):
+                room, size_bytes = room - 1, size_bytes + len(_encode(row))
         return _fields(found), len(changed)
 
-    def _reservations_weight(self, changed: Changed) -> int:
-        """What reservations and operations can add to the weight of a row."""
-        if isinstance(changed, tuple) and changed[0] == "agent":
-            agent = self.cluster.agents.get(AgentId(changed[-1]))
-            ledger = None if agent is None else agent.ledger
-            return 0 if ledger is None else len(msgspec.msgpack.encode((ledger.total, ledger.statuses()))) // UNIT_BYTES
-        return MAX_ROLE_BYTES // UNIT_BYTES + 1 if isinstance(changed, str) else MAX_LABELS_BYTES // UNIT_BYTES + 1
+    def _row(self, changed: Changed) -> tuple[str, object]:
+        """The field of Changes that reports this change, and the item for it."""
+        if isinstance(changed, TaskEntry):
+            return "tasks", self.task(changed)
+        if isinstance(changed, int):
+            return "no_tasks", changed
+        if isinstance(changed, str):
+            return _row_or_key("offers", self._offer(OfferId(changed)), changed)
+        match changed:
+            case ("agent", agent_id):
+                return _row_or_key("agents", self._agent(AgentId(agent_id)), agent_id)
+            case ("framework", framework_id):
+                return _row_or_key("frameworks", self._framework(FrameworkId(framework_id)), framework_id)
+            case ("executor", *rest):
+                return _row_or_key("executors", self._executor(*rest), tuple(rest))
+            case ("role", role):
+                weight, quota = self.cluster.weights.get(Role(role), 0), self.cluster.quotas.get(Role(role))
+                return "roles", RoleRow(Role(role), weight, quota)
+            case _:
+                return "master", self.master()
 
     def task(self, task: TaskEntry) -> TaskRow:
         framework = self.cluster.frameworks.get(task.framework_id)
@@ -125,28 +123,12 @@ class Rows:
             discovery=task.summary.discovery,
         )
 
-    def _offer(self, offer_id: OfferId, found: dict[str, list[Any]]) -> None:
+    def _offer(self, offer_id: OfferId) -> OfferRow | None:
         known = self.outstanding.get(offer_id)
         if known is None:
-            found.setdefault("no_offers", []).append(offer_id)
-        else:
-            offer = known.offer
-            row = OfferRow(offer_id, known.framework_id, offer.agent_id, offer.role, offer.resources)
-            found.setdefault("offers", []).append(row)
-
-    def _other(self, name: tuple[str, ...], found: dict[str, list[Any]]) -> None:
-        match name:
-            case ("agent", agent_id):
-                _put(found, "agents", self._agent(AgentId(agent_id)), agent_id)
-            case ("framework", framework_id):
-                _put(found, "frameworks", self._framework(FrameworkId(framework_id)), framework_id)
-            case ("executor", *rest):
-                _put(found, "executors", self._executor(*rest), tuple(rest))
-            case ("role", role):
-                weight, quota = self.cluster.weights.get(Role(role), 0), self.cluster.quotas.get(Role(role))
-                found.setdefault("roles", []).append(RoleRow(Role(role), weight, quota))
-            case _:
-                found["master"] = [self.master()]
+            return None
+        offer = known.offer
+        return OfferRow(offer_id, known.framework_id, offer.agent_id, offer.role, offer.resources)
 
     def master(self) -> MasterRow:
         term = self.term
@@ -228,11 +210,8 @@ def _fields(found: dict[str, list[Any]]) -> dict[str, Any]:
     return fields
 
 
-def _put(found: dict[str, list[Any]], name: str, row: object | None, key: object) -> None:
-    if row is None:
-        found.setdefault(f"no_{name}", []).append(key)
-    else:
-        found.setdefault(name, []).append(row)
+def _row_or_key(name: str, row: object | None, key: object) -> tuple[str, object]:
+    return (f"no_{name}", key) if row is None else (name, row)
 
 
 def _by_our_clock(agent: AgentEntry) -> tuple[Condition, ...]:

@@ -177,7 +177,8 @@ class AgentFailures:
         """Repeat or reconcile orders that the agent should have confirmed by now: they may have been lost."""
         tasks, executors = unconfirmed.unconfirmed_tasks(entry, ctx.now_us), unconfirmed.idle_executors(entry)
         if tasks or executors:
-            ctx.send(entry.address, ReconcileTasks(self.term.number, tuple(tasks), tuple(executors)))
+            number = self.cluster.last_number
+            ctx.send(entry.address, ReconcileTasks(self.term.number, tuple(tasks), tuple(executors), number))
         for framework_id, task_id, grace_ms in unconfirmed.due_kills(entry):
             framework = self.cluster.frameworks.get(framework_id)
             task = framework.tasks.get(task_id) if framework is not None else None

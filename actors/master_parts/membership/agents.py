@@ -33,6 +33,7 @@ from mesos_actor.protocol.messages.agents import (
     RegisterAgent,
     Registered,
     ShutdownAgent,
+    ShutdownExecutor,
     ShutdownFramework,
 )
 from mesos_actor.protocol.messages.registry import (
@@ -43,9 +44,10 @@ from mesos_actor.protocol.messages.registry import (
     UpdateAgent,
 )
 from mesos_actor.protocol.messages.scheduler import OTHER_TERM, ExecutorLost
+from mesos_actor.protocol.messages.values import TaskReport
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason
+from mesos_actor.protocol.task_state import TERMINAL, Reason
 from mesos_actor.protocol.validation import rules as validation
 
 MAX_MISSING_TASKS = 10_000
@@ -310,6 +312,7 @@ class Agents:
                 launched,
                 self.cluster.access.agent_table,
                 self.term.keeps_history,
+                self.cluster.last_number,
             ),
         )
         if len(missing) < len(joined.missing):
@@ -318,13 +321,19 @@ class Agents:
         for framework_id in joined.named:
             if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):
                 ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
-        for framework_id, task_id in joined.doubles:
-            ctx.send(sender, KillTask(self.term.number, framework_id, task_id, 0))
+        for double in joined.doubles:
+            self._kill_double(ctx, sender, double)
         self._repeat_kills(ctx, sender, entry)
         for framework_id, executor_id in joined.lost:
             self.sessions.tell(ctx, framework_id, ExecutorLost(entry.agent_id, executor_id, framework_id=framework_id))
         self.offers.want_allocation(ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
+
+    def _kill_double(self, ctx: Context, sender: Address, task: TaskReport) -> None:
+        """Nothing counts such a task's resources. So among several teams, its executor gets no choice."""
+        ctx.send(sender, KillTask(self.term.number, task.framework_id, task.task_id, 0))
+        if task.executor_id and task.state not in TERMINAL and self.cluster.access.has_rivals:
+            ctx.send(sender, ShutdownExecutor(self.term.number, task.framework_id, task.executor_id, preempt=True))
 
     def _repeat_kills(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
         for (framework_id, task_id), grace_ms in list(entry.kills.items()):

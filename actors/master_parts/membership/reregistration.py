@@ -30,7 +30,7 @@ class Rejoined:
         #: missing tasks that the master launched there and has had no update of
         self.launched: list[tuple[FrameworkId, TaskId]] = []
         #: tasks whose id is now in use on another agent: to be killed here
-        self.doubles: list[tuple[FrameworkId, TaskId]] = []
+        self.doubles: list[TaskReport] = []
         #: tasks whose end the master learns from this report
         self.ended: list[TaskEntry] = []
         #: executors that the master had but the agent did not report
@@ -100,7 +100,7 @@ def _take_task(
 ) -> None:
     task = framework.tasks.get(report.task_id)
     if task is not None and task.agent_id != agent.agent_id:
-        result.doubles.append((framework.framework_id, report.task_id))
+        result.doubles.append(report)
         return
     had_ended = task is not None and task.state in TERMINAL
     if task is not None:

@@ -92,7 +92,7 @@ class ClusterState:
         self.agent_with: dict[str, AgentEntry] = {}
         self._executor_agents: dict[FrameworkId, dict[AgentId, None]] = {}
         self._freed: dict[Key, list[Resources]] = {}
-        self._number = 0
+        self.last_number = 0
         #: whether an agent has had operations in this term; reservations can make offers and rows large
         self.has_ledgers = False
         self.maintenance = Maintenance()
@@ -105,8 +105,8 @@ class ClusterState:
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
 
     def next_number(self) -> int:
-        self._number += 1
-        return self._number
+        self.last_number += 1
+        return self.last_number
 
     # -- agents
 
@@ -295,12 +295,7 @@ class ClusterState:
         for (framework, agent, role), bundles in freed.items():
             resources = bundles[0] if len(bundles) == 1 else total(bundles)
             entry = self.agents.get(agent)
-            if entry is not None:
-                rest = entry.used[framework, role] - resources
-                if rest:
-                    entry.used[framework, role] = rest
-                else:
-                    del entry.used[framework, role]
+            if entry is not None and (resources := entry.give_back((framework, role), resources)):
                 self.allocator.recover(framework, agent, role, resources)
 
     def unflushed(self) -> Iterable[tuple[Key, list[Resources]]]:

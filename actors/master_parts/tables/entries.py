@@ -13,6 +13,7 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.actors.reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
 from mesos_actor.actors.task_history import Change, note, with_killer
 from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -295,6 +296,21 @@ class AgentEntry:
     def healthy(self) -> bool:
         """Whether none of the agent's conditions blocks launches."""
         return not (self.conditions and any(condition.blocks_launches for condition in self.conditions))
+
+    def give_back(self, key: tuple[FrameworkId, Role], resources: Resources) -> Resources:
+        """Take `resources` out of `used`, and return them. A port or item that an agent has reported for two tasks is
+        counted once, so it is left out the second time."""
+        used = self.used.get(key) or Resources()
+        try:
+            rest = used - resources
+        except LocalError:
+            resources -= Resources(tuple(one for one in resources.without(used) if not one.scalar))
+            rest = used - resources
+        if rest:
+            self.used[key] = rest
+        else:
+            self.used.pop(key, None)
+        return resources
 
     def send_access(self, ctx: Context, term: Term, access: Access) -> None:
         """Send the access table to the agent, unless it has it."""

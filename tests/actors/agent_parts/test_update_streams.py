@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from mesos_actor.actors.agent_parts.update_streams import MAX_PENDING, WINDOW, Stream, UpdateStreams, UpdateVerdict
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
+from mesos_actor.protocol.messages.bounds import MAX_STATUS_BYTES
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Source, TaskState
+from mesos_actor.runtime.store import MAX_RECORD_BYTES
 
 F, T, RUN = FrameworkId("f"), TaskId("t"), ContainerId("t.0")
 RETRY = 10
@@ -159,3 +162,24 @@ def test_many_streams_share_the_heap_and_closed_ones_leave_it() -> None:
     assert streams.repeat(1_000) == []
     assert streams.next_due_us() is None
     assert streams.streams == {}
+
+
+def test_the_master_learns_of_an_end_at_once_although_the_window_is_full() -> None:
+    streams, stream = make()
+    for _ in range(WINDOW + 1):
+        add(streams, stream, TaskState.RUNNING)
+
+    told = add(streams, stream, TaskState.KILLED)
+
+    assert told is not None and (told.status.update_id, told.latest_state) == ("t.0:0", "KILLED")
+
+
+def test_the_record_of_the_fullest_stream_can_be_stored() -> None:
+    streams, stream = make()
+    for state in (*[TaskState.RUNNING] * MAX_PENDING, TaskState.FINISHED):
+        if streams.verdict(stream, state, "new") is UpdateVerdict.NEW:
+            status = Status(T, state, Source.EXECUTOR, update_id=stream.next_update_id(), data=bytes(MAX_STATUS_BYTES))
+            streams.add(stream, status, 0)
+
+    assert stream.terminal
+    assert len(msgspec.msgpack.encode(streams.save(stream))) < MAX_RECORD_BYTES

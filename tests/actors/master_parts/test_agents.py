@@ -12,6 +12,7 @@ from mesos_actor.actors.master_parts.membership.agent_failures import GONE
 from mesos_actor.actors.master_parts.membership.failure_detector import FailureDetector
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
+from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,
     KillTask,
@@ -21,6 +22,7 @@ from mesos_actor.protocol.messages.agents import (
     Registered,
     RunTasks,
     ShutdownAgent,
+    ShutdownExecutor,
     ShutdownFramework,
 )
 from mesos_actor.protocol.messages.clients import MarkAgentGone
@@ -39,6 +41,7 @@ from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Executor
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
 from tests.actors.master_world import FOUR, ONE, World, report, task
+from tests.protocol.test_access import rule
 
 F, A = "peer:f/framework", "tcp://a:1/agent"
 QUICK = MasterSettings(ping_interval_ms=1_000, max_missed_pings=3, reregister_window_ms=10_000)
@@ -476,6 +479,33 @@ def test_a_task_whose_id_runs_elsewhere_by_now_is_killed_and_its_news_silenced()
     world.update(framework, old, TaskState.KILLED)
     assert world.one(A, AcknowledgeUpdate).update_id == "t.c:0"
     assert world.updates() == []
+
+
+@pytest.mark.parametrize("teams", [("lab",), ("lab", "ads")])
+def test_among_teams_the_executor_of_a_task_that_runs_elsewhere_is_killed(teams: tuple[str, ...]) -> None:
+    world = World()
+    old = world.agent("a")
+    world.deliver(F, ChangeAccess(OperationId("o"), tuple(rule(team, roles=team) for team in teams)))
+    world.lose_link("tcp://a:1")
+    framework, _ = world.run(agent="b")
+
+    world.agent(agent_id=old, tasks=[report(framework, executor_id=ExecutorId("e"))])
+
+    assert [one.preempt for one in world.take(A, ShutdownExecutor)] == [True] * (len(teams) - 1)
+
+
+def test_a_port_that_an_agent_reports_for_two_tasks_is_freed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(World, "check", lambda _: None)  # the second task has a port that is no longer counted
+    world, port = World(allocator=DrfAllocator), Resources.parse("ports:[31000-31000]")
+    agent_id, framework = world.agent(resources=FOUR + port), world.framework()
+    tasks = [replace(report(framework, name), resources=held) for name, held in (("t", ONE + port), ("u", port))]
+    world.agent(agent_id=agent_id, resources=FOUR + port, tasks=tasks)
+
+    for name in "tu":
+        world.update(framework, agent_id, TaskState.FINISHED, task_id=name)
+        world.advance(100)
+
+    assert world.master.cluster.agents[agent_id].used == {}
 
 
 # -- the master's restart

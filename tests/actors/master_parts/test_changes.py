@@ -7,6 +7,7 @@ import pytest
 from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
 from mesos_actor.actors.master_parts.change_feed import change_rows, changes
 from mesos_actor.protocol.ids import OperationId, Term
+from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.watching import Changes, Watch
 from mesos_actor.protocol.task_state import TaskState
@@ -102,6 +103,19 @@ def test_who_is_too_far_behind_begins_anew(monkeypatch: pytest.MonkeyPatch) -> N
     answer = world.one(GATEWAY, Changes)
     assert answer.restarted
     assert len(answer.agents) == 7
+
+
+def test_a_page_ends_after_the_row_that_fills_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(change_rows, "MAX_PAGE_BYTES", 10_000)
+    world = World()
+    world.agent()
+    large = Discovery(labels=(("key", "x" * 6_000),))
+    world.launch(world.framework(), world.offers(), *(task(name, discovery=large) for name in "tuv"))
+
+    world.deliver(GATEWAY, Mirror().question)
+
+    page = world.one(GATEWAY, Changes)
+    assert len(page.tasks) == 2 and page.copied
 
 
 def test_everything_there_is_comes_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -169,6 +169,14 @@ def test_a_task_fits_with_its_executor_counted_once() -> None:
     assert (Resources.parse("cpus:3"), None) == validation.fits(task, {ExecutorId("e"): executor()}, FOUR)
 
 
+@pytest.mark.parametrize("both", ["ports:[31000-31001]", "names:{a,b}"])
+def test_a_task_and_its_new_executor_cannot_have_the_same_item(both: str) -> None:
+    shared = Resources.parse(both)
+    task = replace(make(executor=replace(executor(), resources=ONE + shared)), resources=shared)
+
+    assert "name the same port or item" in str(validation.fits(task, {}, FOUR + shared)[1])
+
+
 def test_a_task_that_does_not_fit_leaves_the_offer_alone() -> None:
     text = "Total resources cpus:2 required by task and its executor is more than available cpus:1"
 

@@ -18,6 +18,8 @@ MAX_COUNT = 1 << 62
 """Counters stop here, so that they fit a signed 64-bit integer."""
 MAX_DAYS = 31
 """Days that one period is spread over. A longer one results from a wrong clock, and only its last days count."""
+MAX_ROWS_PER_PRINCIPAL = 2_000
+"""Above this, further counters are for top-level roles, because a principal may use any number of roles below."""
 MIB = 1 << 20
 FAILURES = (TaskState.FAILED, TaskState.ERROR)
 NO_ORIGIN = LaunchOrigin()
@@ -102,11 +104,13 @@ class UsageCounters:
                 row,
                 tasks=min(MAX_COUNT, row.tasks + 1),
                 failed=min(MAX_COUNT, row.failed + (task.state in FAILURES)),
-                cpu_time_ms=min(MAX_COUNT, row.cpu_time_ms + (task.cpu_time_ms or 0)),
+                cpu_time_ms=min(MAX_COUNT, row.cpu_time_ms + max(0, task.cpu_time_ms or 0)),
             )
 
     def _changing(self, task: TaskHistory, day: int) -> tuple[UsageKey, UsageHistory]:
         """Mark the task's counters of that day as changed, and return them with their key."""
-        key = (day, task.principal, task.role)
+        key: UsageKey = (day, task.principal, task.role)
+        if key not in self.rows and sum(known[1] == task.principal for known in self.rows) >= MAX_ROWS_PER_PRINCIPAL:
+            key = (day, task.principal, task.role.partition("/")[0])
         self.changed[key] = None
         return key, self.rows.get(key) or UsageHistory(*key, task.agent_id, task.hostname)

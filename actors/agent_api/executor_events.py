@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.agent_parts.executor_status import MAX_TIMESTAMP_US
 from mesos_actor.actors.agent_parts.workload import Executor
 from mesos_actor.actors.gateway_parts.conversion.check_translation import CHECK_REASONS, check_json, check_status_of
 from mesos_actor.actors.gateway_parts.conversion.container_translation import container_json
@@ -28,7 +29,6 @@ from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 CHANGED_CHECKS = {f"REASON_{reason}": purpose for purpose, reason in CHECK_REASONS.items()}
 UUID_BYTES = 16
-MAX_TIMESTAMP_S = 1e11
 REPORTED_AS_FAILED = ("LOST", "DROPPED", "GONE", "GONE_BY_OPERATOR")
 """Terminal states that Mesos accepts from executors, but that only masters and agents may report here."""
 
@@ -138,7 +138,7 @@ def status_of(status: Json, executor: Executor) -> Status:
         Source.EXECUTOR,
         Reason.__members__.get(status.get("reason", "").removeprefix("REASON_"), Reason.NONE),
         status.get("message", ""),
-        timestamp_us=round(timestamp_s * SECOND_US) if 0 < timestamp_s < MAX_TIMESTAMP_S else 0,
+        timestamp_us=round(timestamp_s * SECOND_US) if 0 < timestamp_s * SECOND_US < MAX_TIMESTAMP_US else 0,
         update_id=UpdateId(status["uuid"].hex()),
         data=status.get("data", b""),
         healthy=status.get("healthy"),

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.executor_status import bounded
 from mesos_actor.actors.agent_parts.launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -42,7 +43,6 @@ from mesos_actor.protocol.ids import (
     address,
     node_of,
 )
-from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
 from mesos_actor.protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer, UpdateContainer
 from mesos_actor.protocol.messages.executors import (
     ExecutorAcknowledged,
@@ -62,7 +62,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.entry import Resource
 from mesos_actor.protocol.resources.ranges import canonical
 from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, Source, TaskState
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 REGISTRATION_TIMER = "executor:"
 """Timer prefix, followed by the container id: the executor's registration deadline."""
@@ -324,22 +324,11 @@ class Executors:
             executor.send(ctx, ExecutorAcknowledged(status.task_id, name))
 
     def _apply(self, ctx: Context, executor: Executor, run: TaskRun, told: Status) -> None:
-        data, text = told.data, told.message[:MAX_STATUS_CHARS]
-        if len(data) > MAX_STATUS_BYTES:
-            data, text = b"", f"{text} (its data, {len(data)} bytes, was left out: at most {MAX_STATUS_BYTES} are sent)"
-        labels = told.labels
-        if sum(len(key) + len(value) + 1 for key, value in labels) > MAX_LABELS_BYTES:
-            labels, text = (), f"{text} (its labels were left out: at most {MAX_LABELS_BYTES} characters are sent)"
         status = replace(
-            told,
-            labels=labels,
-            data=data,
-            message=text,
-            source=Source.EXECUTOR,
+            bounded(told, ctx.now_us),
             agent_id=self._registration.agent_id,
             executor_id=executor.info.executor_id,
             container_id=executor.container_id,
-            timestamp_us=told.timestamp_us or ctx.now_us,
             update_id=run.stream.next_update_id(),
         )
         if run.overdue and status.state in (TaskState.KILLED, TaskState.FINISHED):

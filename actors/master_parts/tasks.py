@@ -6,7 +6,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.master_parts.inspection.event_journal import UNFINISHED
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.problems.quarantine import Quarantine
 from mesos_actor.actors.sharing.relay_budget import RelayBudget
@@ -19,6 +19,7 @@ from mesos_actor.protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
+from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.protocol.validation import rules as validation
@@ -63,19 +64,7 @@ class Tasks:
                 return
             self.valid[Update] += 1
             status = task.with_killer(status)
-            latest = _REPORTED.get(message.latest_state, status.state)
-            newest = task.history[-1]
-            freed, is_next = self.cluster.observe(task, status, latest, ctx.now_us)
-            if status.state in UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
-                self.journal.task_ended(ctx, agent, task)
-                self.quarantine.failed(ctx, framework, task)
-            elif self.cluster.suspects and status.state is TaskState.FINISHED:
-                self.quarantine.succeeded(ctx, task)
-            if message.latest_healthy is not None:
-                task.healthy = message.latest_healthy
-            if freed:
-                self.offers.want_allocation(ctx)
-            if not is_next:
+            if not self._observe(ctx, agent, framework, task, status, message):
                 if self.cluster.is_acknowledged(task, status.update_id):
                     ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, task.task_id, task.acknowledged))
                 return  # otherwise it is not cached: forward nothing until the agent resends it
@@ -84,6 +73,23 @@ class Tasks:
                 task.forwarded = status.state
         if framework.connected:
             ctx.send(framework.address, Update(message.framework_id, status, agent_address=agent.info.address))
+
+    def _observe(
+        self, ctx: Context, agent: AgentEntry, framework: FrameworkEntry, task: TaskEntry, status: Status, told: Update
+    ) -> bool:
+        """Apply an update to the tables. Returns whether all earlier updates have arrived."""
+        latest, newest = _REPORTED.get(told.latest_state, status.state), task.history[-1]
+        freed, is_next = self.cluster.observe(task, status, latest, ctx.now_us)
+        if status.state in UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
+            self.journal.task_ended(ctx, agent, task)
+            self.quarantine.failed(ctx, framework, task)
+        elif self.cluster.suspects and status.state is TaskState.FINISHED:
+            self.quarantine.succeeded(ctx, task)
+        if told.latest_healthy is not None:
+            task.healthy = told.latest_healthy
+        if freed:
+            self.offers.want_allocation(ctx)
+        return is_next
 
     def _silence(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
         """Acknowledge an update of an old task whose id was reused elsewhere, so that the agent can forget it."""

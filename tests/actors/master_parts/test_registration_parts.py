@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 import pytest
 
@@ -41,7 +43,7 @@ class LargeExecutors(Framework):
 
     count = 0
 
-    def on_offers(self, offers: tuple[Offer, ...]) -> None:
+    def on_offers(self, offers: Sequence[Offer]) -> None:
         if self.count < 5:
             self.count += 1
             info = msgspec.structs.replace(

@@ -55,6 +55,11 @@ class Policy:
         is_usable = all(bundle[1][place] for place in ESSENTIAL)
         return is_usable and any(state.would_take(client, agent, bundle) for client in rivals)
 
+    def convert(self, agent: AgentId, total: Resources) -> None:
+        """Set an agent's total after a resource operation. Unlike `Allocator.update_agent`, this keeps its filters."""
+        if (pool := self.state.agents.get(agent)) is not None:
+            self.state.resize(pool, total + pool.revocable, pool.attributes)
+
     def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
         """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""
         if (pool := self.state.agents.get(agent)) is not None:

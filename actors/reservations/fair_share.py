@@ -29,6 +29,8 @@ class ReservationLimit:
     def __init__(self, cluster: ClusterState) -> None:
         self._cluster = cluster
         self._counted_us = -RECOUNT_US
+        #: whether agents had not reported to this leader at that time, so that reservations may be missing
+        self._is_partial = False
         #: (role, name) -> thousandths reserved for it and below it; under the role "", all that the cluster has
         self._sums: Counter[tuple[str, str]] = Counter()
 
@@ -56,18 +58,19 @@ class ReservationLimit:
         for name in sorted(unreserved.names()) if cluster.access.team_count > 1 else ():
             outermost = next((one for one in quotas if one.guarantees.get(name)), Quota(role))
             key, guarantee = (outermost.role, name), outermost.guarantees.get(name, 0)
-            if self._sums[key] + wanted[key] > guarantee and (
-                problem := _host_error(agent, team, len(teams), name, unreserved)
-            ):
+            problem = _host_error(agent, team, len(teams), name, unreserved)
+            if problem and self._sums[key] + wanted[key] > guarantee:
                 return (
                     f"Role '{outermost.role}' is guaranteed {name}:{scalar_text(guarantee)}, and among several teams"
                     f" may reserve {problem}; {ADVICE}"
                 )
+            if problem and self._is_partial:
+                return f"Not all agents have told the new leader how much {name} is reserved; try again later"
         self._sums.update(wanted)
         return None
 
     def _count(self, now_us: int) -> None:
-        self._counted_us, self._sums = now_us, Counter()
+        self._counted_us, self._sums, self._is_partial = now_us, Counter(), bool(self._cluster.not_reregistered)
         for total, agents in Counter(
             agent.total for agent in self._cluster.agents.values() if agent.registered
         ).items():

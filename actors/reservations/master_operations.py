@@ -255,7 +255,10 @@ class ResourceOperations:
         ctx.send(agent.address, ApplyOperations(self.term.number, ledger.version, status, operations, agent.attempt))
         ledger.set(total, status.version)
         pending = ledger.pending[status.version] = Pending(status, ctx.now_us)
-        self.allocator.update_agent(agent.agent_id, total, agent.info.attributes)
+        if self.cluster.access.team_count > 1 and self.offers.policy is not None:
+            self.offers.policy.convert(agent.agent_id, total)  # or a team could end other teams' filters at will
+        else:
+            self.allocator.update_agent(agent.agent_id, total, agent.info.attributes)
         self.cluster.changes.note(("agent", agent.agent_id))
         # Every team sees the events that name no framework.
         shown = (f"{one.kind} {one.resources.brief()}" if status.framework_id else one.kind for one in operations)

@@ -8,8 +8,10 @@ from itertools import islice
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.allocator.agent_pool import NOTHING
 from mesos_actor.actors.allocator.policy import policy_of
+from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.sharing.consumption import in_offers
 from mesos_actor.protocol.ids import AgentId, OfferId
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.bundle import Resources
@@ -41,16 +43,30 @@ class IdleOfferWatch:
 
     def overdue(self, ctx: Context) -> Iterator[OfferId]:
         """Yield the offers of teams that go last, on the agents where one is older than `first_offer_patience_ms` and
-        another team waits. Sets the timer again while a team goes last."""
+        another team waits, unless a guarantee needs them. Sets the timer again while a team goes last."""
         if self._policy is None or not (teams := self._policy.state.idle.last_teams(ctx.now_us)):
             return
         self._timers.arm(ctx, "idle-offers", CHECK_US)
         late_us = ctx.now_us + self._outstanding.timeout_us - self._cluster.settings.first_offer_patience_ms * 1_000
         late = filter(None, map(self._outstanding.get, self._outstanding.expired(late_us, MAX_OFFERS)))
         places = dict.fromkeys((team, one.offer.agent_id) for one in late if (team := _team_of(one.offer)) in teams)
-        for place in islice(places, MAX_AGENTS):
-            if self._keeps_others(*place):
-                yield from (offer.offer_id for offer in self._offers_of(*place))
+        wanted = [place for place in islice(places, MAX_AGENTS) if self._keeps_others(*place)]
+        offers = (offer for place in wanted for offer in self._offers_of(*place))
+        yield from (offer.offer_id for offer in self._beyond_guarantees(self._policy.state, list(offers)))
+
+    def _beyond_guarantees(self, state: AllocatorState, offers: list[Offer]) -> Iterator[Offer]:
+        """Yield `offers` without the first ones, which roles need to reach their guarantees. No other offer counts for
+        that, or each new offer would displace an older one before a slow framework has answered it."""
+        book = state.book
+        unused = in_offers(book, self._outstanding) if book is not None and book.guaranteed and offers else {}
+        for offer in offers:
+            accounts = [one for one in book.account_of(offer.role).chain if one.guaranteed] if book else []
+            if any(all(m.consumed - unused[m] < m.guarantee for m in one.guaranteed) for one in accounts):
+                vector = state.kinds.vector(offer.resources.unreserved())
+                for meter in (meter for one in accounts for meter in one.guaranteed):
+                    unused[meter] -= vector[meter.place]
+            else:
+                yield offer
 
     def _offers_of(self, team: str, agent_id: AgentId) -> list[Offer]:
         there = filter(None, map(self._outstanding.get, self._outstanding.of_agent(agent_id)))

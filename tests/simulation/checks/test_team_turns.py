@@ -20,7 +20,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import Run, SimCluster
 from tests.actors.allocator.test_quota_book import build, quota
 from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
-from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.checks.test_starvation import Dawdler, among_teams
 
 
 class Wisher(Framework):
@@ -132,3 +132,18 @@ def test_a_chain_of_one_teams_preemptions_lets_a_guarantee_have_its_turn(hosts: 
         sim.run(0.7)
     ads = submit(sim, hosts, 999, "ads", by="ann", cpus=3, gang=hosts > 1)
     sim.until(lambda: running(ads) == hosts, 5)
+
+
+def test_a_team_that_goes_last_loses_early_only_the_offers_that_its_guarantee_does_not_need() -> None:
+    sim = among_teams(3, default_limit_permille=1_000)
+    set_quotas(sim, quota("lab", "cpus:1"))
+    sim.add_framework(lambda: Dawdler(3, "decline"), principal="eve")
+    sim.run(0.1)
+    first = submit(sim, 1, 0.1, "web", by="wendy")  # waits for idle offers, so `lab` goes last
+    assert outcome(sim, first, 4) == "finished"
+    sim.until(lambda: len(sim.leader.offers) >= 3)
+    sim.add_framework(lambda: Wisher(Demand(Role("web"), Resources.of(cpus=1), 9, spread=True)), principal="wendy")
+    kept = {one.offer.offer_id: one.offer.agent_id for one in sim.leader.offers.all()}
+    sim.run(1)
+
+    assert len({agent for offer, agent in kept.items() if sim.leader.offers.get(offer)}) == 1

@@ -413,9 +413,7 @@ def test_a_volume_is_offered_whole_or_not_at_all_under_a_limit() -> None:
 
 def test_without_a_quota_one_of_two_teams_may_reserve_half() -> None:
     sim, disk = start(), Resources.of(disk=300)
-    table = (AccessRule("framework0", users=(":agent",), roles=(Role("db"),)), AccessRule("bob", roles=(Role("ads"),)))
-    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
-    sim.run(1)
+    _with_two_teams(sim)
     db = scripted(sim, "db", reserve(disk, "db"), reserve(disk, "db", operation_id="more"))
 
     assert "may reserve disk:500, its part among 2 teams" in db.framework.results["more"].text
@@ -438,14 +436,47 @@ def test_beyond_a_guarantee_a_team_reserves_only_its_part_of_a_hosts_disk_and_po
 ) -> None:
     sim = cluster(agents=1, resources="cpus:4;mem:1024;disk:1000;disk[mount=/ssd]:9000;ports:[1-10]")
     sim.add_agent("ports:[1-10]")  # so that the part of the cluster is larger
-    table = (AccessRule("framework0", users=(":agent",), roles=(Role("db"),)), AccessRule("bob", roles=(Role("ads"),)))
-    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
+    _with_two_teams(sim)
     set_quotas(sim, quota("db", guarantee, "cpus:4;mem:1024;disk:10000"))
     first, second = reserve(Resources.parse(allowed), "db/a"), reserve(Resources.parse(more), "db/a")
     db = scripted(sim, "db/a", first, replace(second, operation_id="more"))
 
     assert problem in db.framework.results["more"].text
     assert total(sim).reserved().without_details() == first.result.without_details()
+
+
+def _with_two_teams(sim: SimCluster) -> SimCluster:
+    roles = {"framework0": Role("db"), "bob": Role("ads")}
+    table = tuple(AccessRule(name, users=(":agent",), roles=(role,)) for name, role in roles.items())
+    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
+    sim.until(lambda: sim.leader.cluster.access.enforced)
+    return sim
+
+
+def test_a_guarantee_is_not_reserved_again_while_an_agent_has_not_reported() -> None:
+    sim, cpus = _with_two_teams(start(2)), Resources.of(cpus=1)
+    set_quotas(sim, quota("db", "cpus:1"))
+    order(sim, reserve(cpus, "db"))
+    sim.run(0.1)
+    sim.agents[0].crash()
+    sim.masters[0].crash()
+    sim.masters[0].start()
+    db = scripted(sim, "db", reserve(cpus, "db", operation_id="again"))
+    sim.until(lambda: "again" in db.framework.results)
+
+    assert "Not all agents have told the new leader" in db.framework.results["again"].text
+
+
+def test_among_teams_an_operation_ends_no_filter_of_another_team() -> None:
+    sim = _with_two_teams(start())
+    ads = sim.add_framework(lambda: Scripted("ads"), principal="bob")
+    sim.until(lambda: ads.up and ads.framework.offer is not None)
+    sim.run(0.01)
+    declined = ads.framework.offer
+    order(sim, RESERVE)
+    sim.run(0.1)
+
+    assert total(sim).reserved() and ads.framework.offer is declined
 
 
 # -- services

@@ -301,7 +301,7 @@ class Frameworks:
         else:
             framework.registered_us = ctx.now_us
         self.timers.cancel(ctx, f"failover:{framework.framework_id}")
-        self.allocator.update_framework(framework.framework_id, framework.info.roles, message.suppressed_roles)
+        self.offers.use_roles(ctx, framework)
         self.backoff.joined(framework.framework_id, framework.info.principal)
         self.offers.settle_offers(ctx, framework)
         ctx.send(sender, answer)

@@ -147,7 +147,7 @@ class LeaderTerm:
         self.jobs = Jobs(tables, self.registry, self.frameworks, self.pools)
         self.progress_reports = ProgressReports(tables)
         self.quotas = Quotas(tables, self.registry, self.offers)
-        self.authorizer.changed = self.quotas.follow_access
+        self.authorizer.followers = (self.quotas.follow_access, self.offers.follow_access)
         self.preemption = Preemption(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
         self.composition = Composition(

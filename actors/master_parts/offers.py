@@ -134,6 +134,23 @@ class Offers:
             self.rescind(ctx, overdue, "timed-out", is_excused=True)
             self.want_allocation(ctx)
 
+    def use_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
+        gets no offers and preempts nothing."""
+        name, owner = framework.framework_id, framework.info.principal
+        roles = [role for role in framework.info.roles if self.cluster.access.may_use_role(owner, role)]
+        self.allocator.update_framework(name, roles, framework.suppressed)
+        if len(roles) < len(framework.info.roles):
+            offers = filter(None, map(self.outstanding.get, self.outstanding.of_framework(name)))
+            self.rescind(ctx, [one.offer.offer_id for one in offers if one.offer.role not in roles], "quota", 0, True)
+
+    def follow_access(self, ctx: Context) -> None:
+        """Apply a new access table to the roles of the connected frameworks."""
+        for framework in self.cluster.frameworks.values():
+            if framework.connected:
+                self.use_roles(ctx, framework)
+        self.want_allocation(ctx)
+
     def settle_offers(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Let the allocator know whether anything may be offered to this framework now."""
         may_have = self.backoff.may_have(framework.framework_id, framework.info.principal)

@@ -70,6 +70,8 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
         elif agent.volumes is None:
             rows = [row]
         else:
+            # Any other field of `match`, such as the asker's `framework_id`, could pass the access filter.
+            row = {key: row[key] for key in ("agent_id", "hostname", "state", "prefix") if key in row}
             rows = [row | {"role": one[0], "volume_id": one[1]} for one in agent.volumes if is_wanted(*one)]
         yield from ((f"{number}:{index}", one.copy, 1) for index, one in enumerate(rows) if (number, index) > after)
 

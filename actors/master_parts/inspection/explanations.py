@@ -213,6 +213,10 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     waiting = (one.resources for one in framework.progress.pending) if framework.progress else ()
     limit = limit_in_the_way(view, framework.info.roles, waiting)
     standing: Row = {"kind": "framework", "text": _standing(view, framework), "events": events}
+    if lost := [
+        one for one in framework.info.roles if not view.cluster.access.may_use_role(framework.info.principal, one)
+    ]:
+        standing["text"] = f"Its owner may not use the role '{lost[0]}' any more, so it gets no offers there"
     if view.now_us < framework.meets_protection_until_us:
         standing["protected"] = True
     yield standing | framework_row(view, framework) | ({"limit": limit} if limit else {})

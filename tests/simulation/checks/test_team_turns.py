@@ -15,12 +15,15 @@ from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.sharing import preemption, turns
 from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import Run, SimCluster
 from tests.actors.allocator.test_quota_book import build, quota
-from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
+from tests.protocol.test_access import rule
+from tests.simulation.checks.test_sharing import outcome, preempted, running, set_quotas, submit
 from tests.simulation.checks.test_starvation import Dawdler, among_teams
+from tests.simulation.cluster.test_team_bounds import why
 
 
 class Wisher(Framework):
@@ -147,3 +150,17 @@ def test_a_team_that_goes_last_loses_early_only_the_offers_that_its_guarantee_do
     sim.run(1)
 
     assert len({agent for offer, agent in kept.items() if sim.leader.offers.get(offer)}) == 1
+
+
+def test_a_framework_gets_and_preempts_nothing_in_a_role_that_its_owner_has_lost() -> None:
+    sim, later = among_teams(0), (rule("@lab", members="mallory", roles="lab", users=":agent"),)
+    old = submit(sim, 1, 999, "lab", 9, "eve", cpus=2)
+    sim.run(0.1)
+    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, later))
+    sim.until(lambda: not sim.leader.cluster.access.may_use_role("eve", "lab"))
+    sim.add_agent("cpus:4;mem:1024")
+    team = submit(sim, 1, 999, "lab", by="mallory", cpus=3)
+    sim.run(2)
+
+    assert (running(team), preempted(team), list(old.statuses)) == (1, 0, [])
+    assert "may not use the role 'lab'" in why(sim, "cluster", "eve")[0]["text"]

@@ -463,6 +463,19 @@ def test_no_refusal_names_another_teams_volume() -> None:
     assert "does not contain" in text and "payroll" not in text
 
 
+def test_no_filter_shows_another_teams_volume_on_an_unreachable_agent() -> None:
+    sim = teams()
+    agent, reservation = sim.agents[0], reserve(Resources.of(disk=8), "ads")
+    operations = (reservation, create_volume(reservation.resources, "payroll", "data"))
+    assert ask(sim, "cluster", ChangeResources(ID, agent.agent_id, operations)).ok
+    own = task_of(sim, "web").framework_id
+    agent.crash(machine=True)
+    sim.until(lambda: bool(sim.leader.cluster.inactive_agents), 200)
+
+    assert [row["volume_id"] for row in rows(sim, "alice", "volumes")] == ["payroll"]
+    assert not ask(sim, "wendy", Query(ID, "volumes", {"framework_id": own})).rows
+
+
 @pytest.mark.parametrize("what", ["tasks", "frameworks"])
 def test_a_team_pays_for_no_row_of_another(what: str) -> None:
     sim = teams()

@@ -57,15 +57,15 @@ class Scripted(Framework):
 
     failover_timeout_s = 600
 
-    def __init__(self, role: str) -> None:
-        self.roles = (role,)
+    def __init__(self, role: str, refuse_s: float = 0.2) -> None:
+        self.roles, self.refuse_s = (role,), refuse_s
         self.script: list[Sequence[Step]] = []
         self.results: dict[str, OperationResult] = {}
         self.offer: Offer | None = None
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         self.offer = offers[0]
-        self.accept(offers[0], operations=self.script.pop(0) if self.script else (), refuse_s=0.2)
+        self.accept(offers[0], operations=self.script.pop(0) if self.script else (), refuse_s=self.refuse_s)
 
     def on_operation(self, result: OperationResult) -> None:
         self.results[result.operation_id] = result
@@ -457,7 +457,7 @@ def test_a_guarantee_is_not_reserved_again_while_an_agent_has_not_reported() -> 
     sim, cpus = _with_two_teams(start(2)), Resources.of(cpus=1)
     set_quotas(sim, quota("db", "cpus:1"))
     order(sim, reserve(cpus, "db"))
-    sim.run(0.1)
+    sim.until(lambda: bool(sim.agents[0].actor.resources.total.reserved()))
     sim.agents[0].crash()
     sim.masters[0].crash()
     sim.masters[0].start()
@@ -469,12 +469,12 @@ def test_a_guarantee_is_not_reserved_again_while_an_agent_has_not_reported() -> 
 
 def test_among_teams_an_operation_ends_no_filter_of_another_team() -> None:
     sim = _with_two_teams(start())
-    ads = sim.add_framework(lambda: Scripted("ads"), principal="bob")
+    ads = sim.add_framework(lambda: Scripted("ads", refuse_s=5), principal="bob")
     sim.until(lambda: ads.up and ads.framework.offer is not None)
     sim.run(0.01)
     declined = ads.framework.offer
     order(sim, RESERVE)
-    sim.run(0.1)
+    sim.run(1)
 
     assert total(sim).reserved() and ads.framework.offer is declined
 

@@ -28,6 +28,7 @@ from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, 
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.validation.container import DOCKER
@@ -46,6 +47,8 @@ UPSTREAM = "/run/systemd/resolve/resolv.conf"
 RESOLVER_ENDING = ".resolv"
 """Suffix of the file, stored beside a container's record, that becomes its /etc/resolv.conf."""
 _NUMBER = re.compile(r"[0-9a-f]{1,4}")
+MAX_BRIDGE_PORTS = 1_023
+"""The links that Linux lets one bridge have."""
 MAX_NOTES = 100
 """Maximum log lines queued for the loop; the oldest are dropped first."""
 
@@ -149,6 +152,8 @@ class NetworkIsolator(BaseIsolator):
                 f"container_subnet: all addresses of {self._plan.subnet} are taken by {len(taken)} containers: start "
                 "the agent with a wider --container-subnet, or wait for one to end"
             )
+        if launch.has_rivals and not shared:
+            self._check_share(launch.team)
         self._last = self._last if shared else number
         endpoint = Endpoint(
             container_id=launch.container_id,
@@ -156,11 +161,21 @@ class NetworkIsolator(BaseIsolator):
             subnet=self._plan.subnet,
             ports=spec.ports,
             group_container=group,
+            team=launch.team,
             made_ns=max(time.time_ns(), 1 + max((one.made_ns for one in self._endpoints.values()), default=0)),
         )
         self._records.write(endpoint.container_id, endpoint)
         self._endpoints[launch.container_id] = endpoint
         return endpoint
+
+    def _check_share(self, team: str) -> None:
+        teams = {one.number: one.team for one in self._endpoints.values()}
+        places = min(MAX_BRIDGE_PORTS, parse_subnet(self._plan.subnet).num_addresses - FIRST - 1)
+        if is_full_for(team, len(teams), places, teams.values()):
+            raise NetworkError(
+                f"{len(teams)} of the bridge's {places} places are taken, and a team gets half of what the others "
+                "leave: wait for a container to end, or use the network host"
+            )
 
     def _make(self, endpoint: Endpoint) -> None:
         plan = self._plan

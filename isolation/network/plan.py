@@ -50,6 +50,8 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """Creation time. A port is forwarded to its newest owner, since the previous one may not be cleaned up yet."""
     group_container: ContainerId = ContainerId("")
     """The endpoints of one task group have the same `number`, and so the same namespace."""
+    team: str = ""
+    """`LaunchContainer.team`; empty in the record of an older release."""
 
     @property
     def address(self) -> str:

@@ -155,7 +155,7 @@ class ContainerThread:
                 self.cancelled,
                 rights,
                 launch.resources.disk_bytes(),
-                self._options.sources._replace(private=launch.private),
+                self._options.sources._replace(private=launch.private, has_rivals=launch.has_rivals),
                 launch.principal,
             )
 

@@ -39,22 +39,23 @@ class _SchemeGuard(urllib.request.BaseHandler):
         self._allowed = {scheme, "https"}
 
 
-def download(url: str, file: IO[bytes], max_bytes: int, stall_s: float) -> None:
+def download(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl.SSLContext | None = None) -> None:
     """Replace the content of `file` with that of `url`. Raises Failed, or OSError for the disk."""
     for pause_s in RETRY_PAUSES_S:
         try:
-            return _attempt(url, file, max_bytes, stall_s)
+            return _attempt(url, file, max_bytes, stall_s, tls)
         except _Temporary:
             time.sleep(pause_s)
-    return _attempt(url, file, max_bytes, stall_s)
+    return _attempt(url, file, max_bytes, stall_s, tls)
 
 
-def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float) -> None:
+def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl.SSLContext | None = None) -> None:
     file.seek(0)
     file.truncate()
     request = urllib.request.Request(url, headers={"User-Agent": "mesos-actor"})
     try:
-        with urllib.request.build_opener(_SchemeGuard).open(request, timeout=stall_s) as response:
+        opener = urllib.request.build_opener(_SchemeGuard, urllib.request.HTTPSHandler(context=tls))
+        with opener.open(request, timeout=stall_s) as response:
             while chunk := response.read1(_CHUNK_BYTES):
                 if file.tell() + len(chunk) + (response.length or 0) > max_bytes:
                     raise Failed(f"it has more than the {max_bytes} bytes left for the task's files; request more disk")
@@ -81,9 +82,13 @@ def main() -> None:
     """Entry point of the helper process."""
     order = order_of()
     os.environ.update(order["environment"])
+    tls = None
+    if order["user"] is not None:  # who may be unable to read the agent's modules and SSL_CERT_FILE
+        "".encode("idna")
+        tls = ssl.create_default_context()
 
     def work(target: IO[bytes]) -> None:
         with open(target.fileno(), "wb", closefd=False) as file:
-            download(order["url"], file, order["max_bytes"], order["stall_s"])
+            download(order["url"], file, order["max_bytes"], order["stall_s"], tls)
 
-    answer(work, MAX_MEMORY_BYTES, None)
+    answer(work, MAX_MEMORY_BYTES, order["user"])

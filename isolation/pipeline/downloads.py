@@ -32,6 +32,8 @@ _PROGRAM = "from mesos_actor.isolation.pipeline.download_process import main; ma
 
 Opened = BufferedReader | BufferedRandom
 Key = tuple[str, str, str]
+User = tuple[int, int, list[int]] | None
+"""User id, group id and groups; None for the agent's own."""
 
 
 def verify(source: Opened, sha256: str) -> None:
@@ -60,11 +62,20 @@ class Downloads:
             return 0 if file is None else os.fstat(file.fileno()).st_size
         return 0
 
-    def open(self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event, principal: str = "") -> Opened:
+    def open(
+        self,
+        uri: Uri,
+        sandbox: Path,
+        max_bytes: int,
+        cancelled: threading.Event,
+        principal: str = "",
+        user: User = None,
+    ) -> Opened:
         """Return the verified content of `uri`, from the cache or downloaded to the file system of `sandbox`. Blocks.
-        Concurrent requests for a cacheable file share one download. Raises FetchError, OSError."""
+        Concurrent requests for a cacheable file share one download, which connects as `user`.
+        Raises FetchError, OSError."""
         if not uri.cache:
-            return self._download(uri, sandbox, max_bytes, cancelled)
+            return self._download(uri, sandbox, max_bytes, cancelled, user)
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
         limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(sandbox).total // DISK_SHARE)
         with self._claim(key, cancelled):
@@ -73,7 +84,7 @@ class Downloads:
                 if key in self._entries:
                     self._entries[key] = self._entries.pop(key)
                     return _reopened(self._entries[key][0])
-            file = self._download(uri, sandbox, max_bytes, cancelled)
+            file = self._download(uri, sandbox, max_bytes, cancelled, user)
             if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:
                     self._entries[key] = os.dup(file.fileno()), size_bytes
@@ -100,12 +111,13 @@ class Downloads:
                 self._claimed.remove(key)
                 self._changed.notify_all()
 
-    def _download(self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event) -> Opened:
+    def _download(self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event, user: User) -> Opened:
         import tempfile  # most agents never download
 
         order = {
             "url": uri.path,
             "max_bytes": max_bytes,
+            "user": user,
             "stall_s": self.settings.fetcher_stall_timeout_ms / 1_000,
             "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
         }

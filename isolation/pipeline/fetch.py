@@ -18,7 +18,7 @@ from urllib.parse import unquote, urlsplit
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.inside import open_through
 from mesos_actor.isolation.pipeline.archive_process import ArchiveOrder, unpack_apart
-from mesos_actor.isolation.pipeline.downloads import Downloads, Opened, verify
+from mesos_actor.isolation.pipeline.downloads import Downloads, Opened, User, verify
 from mesos_actor.isolation.pipeline.fetch_target import (
     TAR_ENDINGS,
     ZIP_ENDINGS,
@@ -109,6 +109,8 @@ class Sources(NamedTuple):
     """Whether `hidden` applies: see LaunchContainer."""
     is_of_a_team: bool = False
     """Whether each fetched entry counts at least ENTRY_BYTES."""
+    has_rivals: bool = False
+    """Whether downloads connect as the task's user, so that the host's firewall can tell teams apart."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
@@ -225,7 +227,8 @@ def fetch(
             try:
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
-                    source = sources.downloads.open(uri, Path(sandbox), target.left_bytes, cancelled, principal)
+                    user = _user_of(owner) if sources.has_rivals else None
+                    source = sources.downloads.open(uri, Path(sandbox), target.left_bytes, cancelled, principal, user)
                 else:
                     name, source = _open_local(uri, PrivateReader(reader, sources.hidden) if sources.private else None)
                 with source:
@@ -240,6 +243,10 @@ def fetch(
                 full = error.errno in FULL_ERRNOS
                 where = " on the agent's host" if uri.data is None and isinstance(error, FileNotFoundError) else ""
                 raise FetchError(f"uri {public_name(uri)!r}: {error.strerror or error}{where}", full) from None
+
+
+def _user_of(owner: tuple[int, int, Reader] | None) -> User:
+    return None if owner is None else (*owner[:2], sorted(owner[2].groups))
 
 
 def _opened(path: Path, reader: PrivateReader | None) -> Opened:
@@ -308,7 +315,7 @@ def _store(
         max_bytes=target.left_bytes,
         max_members=MAX_MEMBERS,
         entry_bytes=target.entry_bytes,
-        user=None if owner is None else (*owner[:2], sorted(owner[2].groups)),
+        user=_user_of(owner),
     )
     os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's
     target.left_bytes -= unpack_apart(source, order, sandbox, cancelled)

@@ -138,7 +138,9 @@ class Preparation:
                 disk_bytes = launch.resources.disk_bytes()
                 if (reader := host_identity(launch)) is not None:
                     rights = (reader.user_id, min(reader.groups), reader)
-                sources = self._sources._replace(private=launch.private, is_of_a_team=launch.is_of_a_team)
+                sources = self._sources._replace(
+                    private=launch.private, is_of_a_team=launch.is_of_a_team, has_rivals=launch.has_rivals
+                )
                 fetch(launch.command.uris, sandbox.path, cancelled, rights, disk_bytes, sources, launch.principal)
             if cancelled.is_set():
                 raise NotPrepared("fetch", "cancelled")

@@ -17,9 +17,10 @@ import pytest
 
 from mesos_actor.actors.gateway_parts.conversion.translation import uri_of
 from mesos_actor.actors.schedulers.specs import service_spec
+from mesos_actor.apps.gateway.origins import Origin, origin_of
 from mesos_actor.isolation.pipeline import download_process
 from mesos_actor.isolation.pipeline.downloads import Downloads
-from mesos_actor.isolation.pipeline.fetch import Sources, fetch
+from mesos_actor.isolation.pipeline.fetch import Reader, Sources, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.isolation.pipeline.helper_process import Failed
 from mesos_actor.protocol.container_settings import ContainerSettings
@@ -186,3 +187,21 @@ def test_a_download_counts_for_its_sandbox_from_its_start_until_it_is_closed(
     with downloads.open(parse_uri(f"{server.url}/a"), tmp_path, 100, NEVER) as file:
         assert (early_bytes, downloads.size_bytes(tmp_path), downloads.size_bytes(tmp_path / "other")) == ([5], 5, 0)
     assert (file.closed, downloads.size_bytes(tmp_path)) == (True, 0)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the user")
+@pytest.mark.parametrize(("has_rivals", "user_id"), [(False, 0), (True, 65_534)])
+def test_among_teams_a_download_connects_as_the_tasks_user(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_rivals: bool, user_id: int
+) -> None:
+    origins, owner = list[Origin](), (65_534, 65_534, Reader(65_534, ()))
+
+    def note(accepted: socket.socket, _address: object) -> bool:
+        origins.append(origin_of(accepted))
+        return True
+
+    monkeypatch.setattr(server, "verify_request", note)
+
+    fetch([parse_uri(f"{server.url}/a")], str(tmp_path), NEVER, owner, sources=Sources(has_rivals=has_rivals))
+
+    assert (origins, (tmp_path / "a").read_bytes()) == ([user_id], b"12345")

@@ -257,7 +257,15 @@ class Launches:
     def _launch_within_limit(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
     ) -> tuple[int, str]:
-        """Like `_launch`, but drop the tasks beyond the team's limits. A group is dropped whole."""
+        """Like `_launch`, but drop the tasks beyond the team's limits, and those that would start a preempted executor
+        again. A group is dropped whole."""
+        mine = grant.agent.executors.get(framework.framework_id, {})
+        ending = {name for name, entry in mine.items() if entry.preempted_until_us > ctx.now_us}
+        if ending and (late := [task for task in tasks if task.executor_id in ending]):
+            void = _Void(grant.agent.agent_id, Reason.EXECUTOR_TERMINATED, "The task's executor is being preempted")
+            rest = [task for task in tasks if task.executor_id not in ending]
+            refused = self._launch_within_limit(ctx, framework, grant, rest, group_problem)[0] if rest else 0
+            return refused + self._drop(ctx, framework, void, late)[0], void.text
         room = self.limits.task_room(framework.info.principal)
         if self.cluster.access.enforced:
             fitting = self.cluster.memory.take_task_room(framework, grant.agent, tasks[:room], ctx.now_us)

@@ -388,6 +388,7 @@ class Preemption:
                 task.killed_by = PREEMPTION
                 self.kills.kill(ctx, task, -1)
         if isinstance(subject, ExecutorEntry):
+            subject.preempted_until_us = effort.deadline_us
             ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, framework_id, subject.info.executor_id))
             return
         # The victim may have finished already, and any task of its queue may have the resources by now.

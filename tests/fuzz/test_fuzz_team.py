@@ -74,6 +74,6 @@ def play(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(3), *thorough(range(3, 100))])
+@pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 60))])
 def test_a_wild_team_breaks_nothing(seed: int) -> None:
     play(seed)

@@ -160,7 +160,7 @@ class TaskEntry:
 class ExecutorEntry:
     """A custom executor that runs, or is about to, on one agent."""
 
-    __slots__ = ("container_id", "held", "info", "role", "seen")
+    __slots__ = ("container_id", "held", "info", "preempted_until_us", "role", "seen")
 
     def __init__(self, info: ExecutorInfo, role: Role, container_id: ContainerId = ContainerId("")) -> None:  # noqa: B008
         self.info = info
@@ -169,6 +169,8 @@ class ExecutorEntry:
         self.held = False
         #: whether the agent has reported the executor or one of its tasks
         self.seen = False
+        #: until then it gets no task, because that would start it again
+        self.preempted_until_us = 0
 
 
 class AgentEntry:

@@ -32,8 +32,8 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
-from tests.simulation.checks.test_sharing import outcome, running, set_quotas, submit
-from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.checks.test_sharing import Stubborn, outcome, running, set_quotas, submit
+from tests.simulation.checks.test_starvation import among_teams, set_teams
 from tests.simulation.cluster.test_teams import ID, ask
 from tests.simulation.workloads import One, worker
 
@@ -281,3 +281,35 @@ def test_a_removed_frameworks_task_lingers_only_briefly_and_in_nobodys_way(
     sim.run(seconds)
 
     assert len(sim.agents[0].running()) == 1 + lingers
+
+
+def test_an_executor_that_is_being_preempted_gets_no_task_that_would_start_it_again() -> None:
+    executor = replace(worker("e"), resources=Resources.of(cpus=2, mem=32), shutdown_grace_ms=60_000)
+
+    class Reviver(Framework):
+        """Has a small reservation, so it gets offers on the claimed agent."""
+
+        roles = ("lab",)
+        offer: Offer | None = None
+
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            if self.offer is None:
+                self.accept(offers[0], [executor_task("t", executor, Resources.of(mem=1))], refuse_s=0)
+                self.set_timer("late", 2)
+            self.offer = offers[0]
+
+        def on_timer(self, name: str) -> None:
+            assert self.offer is not None
+            self.accept(self.offer, [executor_task("late", executor, self.offer.resources.reserved("lab"))])
+
+    sim = cluster(agents=1, resources="cpus:3;mem:1024;cpus(lab):0.1;mem(lab):32")
+    set_teams(sim)
+    sim.add_executor("e", Stubborn)
+    reviver = sim.add_framework(Reviver, principal="eve")
+    sim.until(lambda: running(reviver) == 1)
+    set_quotas(sim, quota("web", "cpus:2"))
+    submit(sim, 1, 1, "web", by="wendy", cpus=2)
+    sim.run(3)
+
+    late = [(one.state, one.message) for one in reviver.statuses if one.task_id == "late"]
+    assert late == [(TaskState.DROPPED, "The task's executor is being preempted")]

@@ -15,6 +15,8 @@ SYSCTL = Path("/proc/sys")
 AIO_EVENT_BYTES = 32
 """The memory that a task pays for each event of io_setup(2)."""
 HIGHEST_PID_MAX = 1 << 22
+MIN_NEIGHBOURS = 1 << 22
+"""Entries of the ARP table, which all network namespaces share. A task makes one for each address that it tries."""
 
 
 def unenforced(
@@ -33,6 +35,8 @@ def unenforced(
         "pid-max": _setting(sysctl / "kernel/pid_max") < needed_pids,
         "pty-max": _setting(sysctl / "kernel/pty/max") - _setting(sysctl / "kernel/pty/reserve") < needed_terminals,
         "aio-max": _setting(sysctl / "fs/aio-max-nr") < resources.mem_bytes() // AIO_EVENT_BYTES,
+        # The setting is visible only in the host's own network namespace.
+        "neighbours": 0 < _setting(sysctl / "net/ipv4/neigh/default/gc_thresh3") < MIN_NEIGHBOURS,
         "docker": "docker" in containerizers,
     }
     return tuple(name for name, is_lacking in lacking.items() if is_lacking)

@@ -39,6 +39,10 @@ UNENFORCED = {
     "pid-max": "kernel.pid_max is low, so a team can take all process ids; set it to 4194304 and restart the agent",
     "pty-max": "kernel.pty.max is low, so a team can take all terminals; set it to 1048576 and restart the agent",
     "aio-max": "fs.aio-max-nr is low, so a task can take all of it; set it to 1099511627776 and restart the agent",
+    "neighbours": (
+        "net.ipv4.neigh.default.gc_thresh3 is low, so a task can fill the ARP table; set it to 4194304 and restart the "
+        "agent"
+    ),
     "docker": "tasks in Docker Engine have no limit on disk or ports, and share its images",
 }
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""

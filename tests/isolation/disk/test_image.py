@@ -45,3 +45,7 @@ def test_an_agent_names_what_its_host_lacks(tmp_path: Path) -> None:
         "cgroups",
         "docker",
     }
+    (neighbours := tmp_path / "net/ipv4/neigh/default").mkdir(parents=True)
+    for value, is_low in ((1_024, True), (1 << 22, False)):
+        (neighbours / "gc_thresh3").write_text(f"{value}\n")
+        assert ("neighbours" in lacking(4_096, "cgroups")) == is_low

@@ -41,6 +41,8 @@ from mesos_actor.protocol.ownership import PREEMPTION
 
 WORK_PER_GANG_TASK = 40
 """By how much the plan for a gang may exceed the work of a turn, for each of its tasks: it cannot be continued."""
+MAX_FOREIGN_TASKS = 25_000
+"""Other teams' tasks that the plan for a gang may examine beyond that. More could outlast the election timeout."""
 MAX_PLANNED_TASKS = 500
 """Waiting tasks in one plan; the next pass continues."""
 SPARE_SITES = 16
@@ -306,8 +308,12 @@ class Preemption:
         count, is_gang = sum(need.count for need in needs), needs[0].demand.gang
         self._work += count * is_gang * WORK_PER_GANG_TASK
         found = (one for one in self._candidates(ctx, client, planner, needs, yielding) if one.pool not in barred)
-        sites = list(islice(found, count + SPARE_SITES))
-        self._work -= count * is_gang * WORK_PER_GANG_TASK
+        sites, excused = list[Site](), 0
+        for site in islice(found, count + SPARE_SITES):
+            sites.append(site)
+            foreign = min(self.sites.foreign_tasks(client, site.pool), MAX_FOREIGN_TASKS - excused) if is_gang else 0
+            self._work, excused = self._work + foreign, excused + foreign
+        self._work -= excused + count * is_gang * WORK_PER_GANG_TASK
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
         # A hold yields to a guarantee by itself.
         claims = ((site, self.state.claims.get(site.pool)) for site in sites if site.tasks)

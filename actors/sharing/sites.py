@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Hashable, Sequence
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool
@@ -91,6 +92,14 @@ class Sites:
 
     def _runs_on(self, client: RoleMember, agent_id: AgentId) -> bool:
         return (client.framework_id, client.role) in self._cluster.agents[agent_id].used
+
+    def foreign_tasks(self, client: RoleMember, pool: AgentPool) -> int:
+        """How many tasks on the agent belong to other teams than the client's; 0 unless there are several."""
+        if not (team := self._state.team_of(client)):
+            return 0
+        counts = Counter(task.framework_id for task in self._cluster.agents[pool.agent_id].tasks)
+        home_of, frameworks = self._cluster.access.home_of, self._cluster.frameworks
+        return sum(count for name, count in counts.items() if home_of(frameworks[name].info.principal) != team)
 
     def site(self, client: RoleMember, pool: AgentPool, holders: Container[RoleMember], evicts: bool) -> Site:
         """The agent as `client` sees it, with the holdings of `holders`. With `evicts` False, they are those that will

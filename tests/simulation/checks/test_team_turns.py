@@ -71,6 +71,16 @@ def test_plans_that_find_nothing_delay_no_preemption_of_another_team(monkeypatch
     assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann"), 0.8) == "finished"
 
 
+def test_many_tasks_of_another_team_do_not_end_the_plan_for_a_gang(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(turns, "WORK_PER_TURN", 6)
+    monkeypatch.setattr(preemption, "WORK_PER_GANG_TASK", 0)
+    sim = among_teams(2, default_limit_permille=1_000)
+    flood = submit(sim, 16, 999, "lab", by="eve", cpus=0.5)
+    sim.until(lambda: running(flood) == 16)
+    set_quotas(sim, quota("ads", "cpus:6"))
+    assert outcome(sim, submit(sim, 2, 0.1, "ads", by="ann", cpus=3, gang=True), 1) == "finished"
+
+
 def test_an_allocation_examines_a_bounded_part_of_a_teams_demand_and_all_get_turns(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

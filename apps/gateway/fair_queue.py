@@ -26,11 +26,15 @@ Serve = Callable[[], None]
 
 class FairQueue:
     """Holds at most one entry for each connection. `cpu_s` returns this thread's CPU time, and `team_of` a principal's
-    team, or an empty one."""
+    team, or an empty one. `has_teams` returns whether there are several."""
 
     def __init__(
-        self, cpu_s: Callable[[], float] = lambda: work_ns() / 1e9, team_of: Callable[[Principal], str] = lambda _: ""
+        self,
+        cpu_s: Callable[[], float] = lambda: work_ns() / 1e9,
+        team_of: Callable[[Principal], str] = lambda _: "",
+        has_teams: Callable[[], bool] = lambda: False,
     ) -> None:
+        self.has_teams = has_teams
         self._cpu_s = cpu_s
         self._team_of = team_of
         self._waiting: dict[str, dict[Serve, None]] = {}

@@ -52,7 +52,10 @@ class HttpServer:
         self._exchanges = itertools.count(1)
         self._connections: dict[int, HttpConnection] = {}
         self._accounts = Accounts(self._count_closed)
-        self._turns = InputTurns(lambda connection: self._accounts.principals.get(connection, ""))
+        self._turns = InputTurns(
+            lambda connection: self._accounts.principals.get(connection, ""),
+            lambda: queue is not None and queue.has_teams(),
+        )
         #: The headers of each connection's latest authenticated request.
         self._credentials: dict[HttpConnection, Mapping[str, str]] = {}
         #: The latest Authorization header of each connection with its principal, valid until the next review.

@@ -2,7 +2,8 @@
 
 The cost of input depends on its form: a read of one-byte chunks takes a thousand times as long as a plain one. So input
 is parsed in slices and timed. An account gets at most half of the time, and BURST_S at once. Beyond that, its
-connections are not read, and take turns with what they have received.
+connections are not read, and take turns with what they have received. Unless there are several teams, this applies only
+to strangers, because it doubles the cost of plain input.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ MAX_SLICES_PER_TURN = 16
 class InputTurns:
     """The input time of all accounts of one server. `account_of` returns the account of a connection."""
 
-    def __init__(self, account_of: Callable[[Any], str]) -> None:
+    def __init__(self, account_of: Callable[[Any], str], has_teams: Callable[[], bool]) -> None:
         self.account_of = account_of
+        self._has_teams = has_teams
         self.buffer = memoryview(bytearray(READ_BYTES))
         """Shared by all connections; each copies what it has read."""
         #: When each account will have paused for as long as it has worked, by the monotonic clock.
@@ -38,15 +40,21 @@ class InputTurns:
         #: The connections with unparsed input, in order. An account is listed while its next turn is scheduled.
         self._waiting: dict[str, dict[PacedInput, None]] = {}
 
+    def is_exempt(self, account: str) -> bool:
+        """Whether input of `account` is neither sliced nor timed."""
+        return bool(account) and not self._has_teams()
+
     def is_free(self, account: str) -> bool:
         """Whether input of `account` may be parsed now."""
-        return account not in self._waiting and self._pause_s(account) <= 0
+        return self.is_exempt(account) or (account not in self._waiting and self._pause_s(account) <= 0)
 
     def _pause_s(self, account: str) -> float:
         return max(self._rested_s.get(account, 0.0) - time.monotonic(), self._used_s.get(account, 0.0)) - BURST_S
 
     def charge(self, account: str, since_ns: int) -> None:
         """Count the CPU time since `since_ns`, a value of `work_ns`."""
+        if self.is_exempt(account):
+            return
         now_s, used_s = time.monotonic(), (work_ns() - since_ns) / 1e9
         if not self._used_s:
             asyncio.get_running_loop().call_soon(self._used_s.clear)
@@ -142,9 +150,13 @@ class PacedInput(asyncio.BufferedProtocol):
         if self.transport.is_closing():
             self.unparsed.clear()
             return
+        account = self._turns.account_of(self)
+        if self._turns.is_exempt(account):
+            data, self.unparsed = self.unparsed, bytearray()
+            self.parse(data)
+            return
         since_ns, data = work_ns(), self.unparsed[:SLICE_BYTES]
         del self.unparsed[:SLICE_BYTES]
-        account = self._turns.account_of(self)
         self.parse(data)
         # A connection that was closed has no account, and one that was identified has a new one.
         self._turns.charge(self._turns.account_of(self) or account, since_ns)

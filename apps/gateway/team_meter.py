@@ -27,7 +27,7 @@ class TeamMeter:
     ) -> None:
         self._has_teams, self._team_of, self._subscribers = has_teams, team_of, subscribers
         self._stalls = Stalls(LONG_STEP_NS)
-        self.queue = FairQueue(team_of=team_of)
+        self.queue = FairQueue(team_of=team_of, has_teams=has_teams)
         """The queue for the HTTP server."""
 
     def has_teams(self) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import pytest
 
 from mesos_actor.apps.gateway import accounts, http_server
+from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.http_server import HttpServer
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.http import HttpRequest
@@ -19,9 +20,11 @@ UPLOAD = post("/", b"x" * 10_000, "User: alice")
 TRAILER = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX: " + b"x" * (1 << 20)
 
 
-def outlet_of(users: set[str]) -> Outlet:
+def outlet_of(users: set[str], queue: FairQueue | None = None) -> Outlet:
     outlet = Outlet()
-    outlet.server = HttpServer("127.0.0.1", 0, lambda headers, _: Principal("".join(users & {headers.get("user", "")})))
+    outlet.server = HttpServer(
+        "127.0.0.1", 0, lambda headers, _: Principal("".join(users & {headers.get("user", "")})), queue
+    )
     return outlet
 
 

@@ -6,9 +6,14 @@ import asyncio
 import contextlib
 import socket
 
+import pytest
+
+from mesos_actor.apps.gateway.http_connection import HttpConnection
+from mesos_actor.apps.gateway.paced_input import SLICE_BYTES
+from mesos_actor.apps.gateway.team_meter import TeamMeter
 from mesos_actor.protocol.messages.http import HttpBody, HttpRequest
 from tests.apps.gateway.test_accounts import ALICE, outlet_of
-from tests.apps.gateway.test_http_server import talk
+from tests.apps.gateway.test_http_server import post, talk
 
 CHUNKS = 10_000
 HEAD = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n"
@@ -16,7 +21,7 @@ BODY = b"\r\n" + b"1\r\nx\r\n" * CHUNKS + b"0\r\n\r\n"
 
 
 def test_a_request_overtakes_the_tiny_chunks_of_other_accounts_and_none_is_lost() -> None:
-    outlet = outlet_of({"alice", "bob"})
+    outlet = outlet_of({"alice", "bob"}, TeamMeter(lambda: True, lambda name: name, {}).queue)
 
     async def main() -> None:
         outlet.server.start(outlet)
@@ -37,6 +42,27 @@ def test_a_request_overtakes_the_tiny_chunks_of_other_accounts_and_none_is_lost(
     requests = [(one.principal, len(one.body)) for one in outlet.said if isinstance(one, HttpRequest)]
     assert ("alice", 0) in requests[:3]  # on a fast host, the first of each account may fit into its burst
     assert sorted(requests) == [*[("", 0)] * 4, ("alice", 0), *[("bob", CHUNKS)] * 4]
+
+
+@pytest.mark.parametrize(
+    ("user", "has_teams", "is_sliced"), [("alice", False, False), ("alice", True, True), ("", False, True)]
+)
+def test_without_teams_only_the_input_of_strangers_is_sliced(
+    monkeypatch: pytest.MonkeyPatch, user: str, has_teams: bool, is_sliced: bool
+) -> None:
+    sizes: list[int] = []
+    parse = HttpConnection.parse
+
+    def measured(connection: HttpConnection, data: bytearray) -> None:
+        sizes.append(len(data))
+        parse(connection, data)
+
+    monkeypatch.setattr(HttpConnection, "parse", measured)
+    outlet = outlet_of({"alice"}, TeamMeter(lambda: has_teams, lambda _: "", {}).queue)
+
+    talk(post("/", bytes(100_000), f"User: {user}"), outlet=outlet)
+
+    assert (max(sizes) <= SLICE_BYTES) == is_sliced
 
 
 def test_the_chunks_of_a_streamed_body_are_passed_on_together() -> None:

@@ -1,4 +1,4 @@
-"""Whatever one team's frameworks send, while processes crash: no actor fails, and the leader counts all that runs."""
+"""Whatever one team's frameworks send, while processes crash: the invariants hold, and all tasks are counted."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.simulation import build
 from mesos_actor.simulation.world.containers import Run, run_of
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
@@ -17,6 +18,8 @@ from tests.simulation.checks.test_sharing import set_quotas, submit
 from tests.simulation.checks.test_starvation import set_teams
 
 HOST = "cpus:4;mem:4096;disk:10000;gpus:2;ports:[31000-31099]"
+BY_TASK_ID = ("gangs-are-whole", "gangs-know-their-peers", "groups-share-their-fate")
+"""Invariants that assume well-formed gangs and groups, whose ids and names are not used again."""
 LAB_QUOTAS = ((), (quota("lab", "cpus:4;mem:4096", "cpus:9"),), (quota("lab/a", "cpus:2"),))
 
 
@@ -44,7 +47,6 @@ def play(seed: int) -> None:
         resources=HOST,
         seed=seed,
         runs=run,
-        invariants=False,  # they assume frameworks that keep the protocol
         master={"preemption_max_grace_ms": 3_000, "demand_patience_ms": 1_000},
         agent={"oversubscription_permille": rng.choice((0, 800))},
     )
@@ -75,5 +77,7 @@ def play(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 60))])
-def test_a_wild_team_breaks_nothing(seed: int) -> None:
+def test_a_wild_team_breaks_nothing(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    monkeypatch.setattr(build, "INVARIANTS", [one for one in build.INVARIANTS if one.name not in BY_TASK_ID])
+
     play(seed)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from mesos_actor.actors.actor import Context
 from mesos_actor.protocol.ids import local
 from mesos_actor.protocol.mesos.codec import read_json, read_protobuf, write_json, write_protobuf
@@ -12,7 +15,38 @@ HTTP = local("http")
 """Address of the HTTP server's port."""
 JSON = "application/json"
 PROTOBUF = "application/x-protobuf"
-READERS = {JSON: read_json, PROTOBUF: read_protobuf}
+MAX_LOGGED_CHARS = 1_000
+
+
+class Defect(CallError):
+    """A bug of ours has made a request fail (500). The cause is for the log, because it may describe other teams."""
+
+    def __init__(self) -> None:
+        super().__init__(500, "This request has met a bug of mesos-actor; the server's log has it as `request_failed`")
+
+
+@contextmanager
+def only_reading() -> Iterator[None]:
+    """Raises Defect for any other error than CallError. For code that changes no state, so that the process can go on:
+    its exit would disconnect every client."""
+    try:
+        yield
+    except CallError:
+        raise
+    except Exception as error:
+        raise Defect from error
+
+
+def log_defect(ctx: Context, error: Defect) -> None:
+    """Log the cause of `error`, with the place where it was raised."""
+    cause, place = error.__cause__, ""
+    step = cause and cause.__traceback__
+    while step:
+        place, step = f"{step.tb_frame.f_code.co_filename}:{step.tb_lineno}", step.tb_next
+    ctx.warn("request_failed", kind=type(cause).__name__, text=str(cause)[:MAX_LOGGED_CHARS], place=place)
+
+
+READERS = {JSON: only_reading()(read_json), PROTOBUF: only_reading()(read_protobuf)}
 WRITERS = {JSON: write_json, PROTOBUF: write_protobuf}
 """Decoders and encoders of Mesos' messages, by media type."""
 TEXT = (("Content-Type", "text/plain; charset=utf-8"),)
@@ -72,5 +106,7 @@ def accepted_kind(request: HttpRequest) -> str:
 
 def refuse(ctx: Context, request: HttpRequest, error: CallError) -> None:
     """Send the response for `error`."""
+    if isinstance(error, Defect):
+        log_defect(ctx, error)
     allow = (("Allow", ", ".join(error.allowed)),) if isinstance(error, WrongMethod) else ()
     answer(ctx, request, error.status, str(error), allow)

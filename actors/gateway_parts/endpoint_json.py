@@ -264,7 +264,7 @@ class EndpointJson:
         if is_multi_role(row.info):
             summary["roles"] = row.info.roles
         else:
-            summary["role"] = row.info.roles[0]
+            summary["role"] = next(iter(row.info.roles), "*")
         summary |= {
             "tasks": json_list(map(self.task, framework.tasks.values())),
             "unreachable_tasks": json_list(map(self.task, framework.unreachable.values())),

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from mesos_actor.actors.access.mirror_view import restricted_agent
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.gateway_parts.answers import HTTP
+from mesos_actor.actors.gateway_parts.answers import HTTP, Defect, log_defect, only_reading
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
 from mesos_actor.actors.gateway_parts.message_parts import PartWriter
 from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
@@ -96,6 +96,11 @@ class EventStreams:
             chunks = (first, record(_heartbeat(self.open[exchange])), *held.records)
             ctx.send(HTTP, HttpChunks(exchange, tuple(filter(None, chunks)), blocks=blocks))
 
+    def fail(self, exchange: int, ctx: Context, error: Defect) -> None:
+        """End a stream for which a record could not be built. Its client subscribes again."""
+        log_defect(ctx, error)
+        self._end(ctx, exchange)
+
     def _send(self, ctx: Context, exchange: int, records: tuple[bytes, ...]) -> None:
         if (held := self._held.get(exchange)) is None:
             ctx.send(HTTP, HttpChunks(exchange, records))
@@ -139,7 +144,12 @@ class EventStreams:
             key = (writer.media_type, reader)
             if key not in chunks:
                 told = (self._message(event, reader) for event in events if self._is_visible(event, reader))
-                chunks[key] = tuple(record(writer.write("master.Event", one)) for one in told if one is not None)
+                try:
+                    with only_reading():
+                        chunks[key] = tuple(record(writer.write("master.Event", one)) for one in filter(None, told))
+                except Defect as error:
+                    self.fail(exchange, ctx, error)
+                    continue
             if chunks[key]:
                 self._send(ctx, exchange, chunks[key])
 

@@ -121,6 +121,7 @@ class OperatorApi:
             request,
             lambda ctx: self._streams.begin(ctx, exchange, principal, reads.writer, reads.state(principal)),
             partial(self._streams.send_first, exchange),
+            partial(self._streams.fail, exchange),
         )
 
     def _get_metrics(self, ctx: Context, request: HttpRequest, _call: Json) -> None:

@@ -105,7 +105,7 @@ def framework_info(framework_id: str, info: FrameworkInfo) -> Json:
     if is_multi_role(info):
         found["roles"] = list(info.roles)
     elif info.roles != ("*",):
-        found["role"] = info.roles[0]
+        found["role"] = next(iter(info.roles), "*")
     for name in ("hostname", "principal", "webui_url"):
         if value := getattr(info, name):
             found[name] = value

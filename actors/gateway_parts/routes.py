@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.gateway_parts.answers import STATUS_TEXTS, answer, refuse
+from mesos_actor.actors.gateway_parts.answers import STATUS_TEXTS, answer, only_reading, refuse
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.http import HttpRequest
 
@@ -58,7 +59,8 @@ def dispatch(ctx: Context, routes: Mapping[str, Route], request: HttpRequest, pr
         answer(ctx, request, 403, f"{STATUS_TEXTS[403]} Pages of other origins may not ask")
     else:
         try:
-            route.do(ctx, request)
+            with only_reading() if request.method == "GET" else nullcontext():
+                route.do(ctx, request)
         except CallError as error:
             refuse(ctx, request, error)
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.gateway_parts.answers import HTTP, JSON
+from mesos_actor.actors.gateway_parts.answers import HTTP, JSON, Defect, only_reading, refuse
 from mesos_actor.actors.gateway_parts.pieces import Pieces, finished, gathered
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Principal
@@ -31,12 +31,15 @@ Begin = Callable[[Context], Pieces]
 """Starts a read. Its pieces must not depend on state that later messages change."""
 Finish = Callable[[Context, bytes, tuple[bytes, ...]], None]
 """Sends an answer, which is either whole or in blocks."""
+Fail = Callable[[Context, Defect], None]
+"""Ends the exchange without an answer."""
 
 
 class _Read(NamedTuple):
     principal: Principal
     begin: Begin
     finish: Finish
+    fail: Fail
 
 
 class _TeamReads:
@@ -66,20 +69,24 @@ class SlicedReads:
         def finish(ctx: Context, body: bytes, blocks: tuple[bytes, ...]) -> None:
             ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", kind),), body, blocks=blocks))
 
-        self.run(ctx, request, lambda _ctx: build(), finish)
+        self.run(ctx, request, lambda _ctx: build(), finish, lambda ctx, error: refuse(ctx, request, error))
 
-    def run(self, ctx: Context, request: HttpRequest, begin: Begin, finish: Finish) -> None:
+    def run(self, ctx: Context, request: HttpRequest, begin: Begin, finish: Finish, fail: Fail) -> None:
         """Run a read: at once if it is short, or unless there are several teams. Raises CallError (503) if the team has
         too many."""
         access = self._access()
         if access.team_count < 2:
-            finish(ctx, b"".join(finished(gathered(begin(ctx)))), ())
+            try:
+                with only_reading():
+                    finish(ctx, b"".join(finished(gathered(begin(ctx)))), ())
+            except Defect as error:
+                fail(ctx, error)
             return
         name = access.home_of(request.principal)
         team = self._teams.setdefault(name, _TeamReads())
         if len(team.reads) >= MAX_READS_PER_TEAM:
             raise CallError(503, f"Your team has {MAX_READS_PER_TEAM} unanswered requests for the state; wait for one")
-        team.reads[request.exchange] = _Read(request.principal, begin, finish)
+        team.reads[request.exchange] = _Read(request.principal, begin, finish, fail)
         if len(team.reads) == 1:
             self._slice(ctx, name)
             if list(self._teams) == [name]:  # otherwise the timer runs already, and a new one would delay the others
@@ -103,6 +110,16 @@ class SlicedReads:
     def _slice(self, ctx: Context, name: str) -> None:
         team = self._teams[name] = self._teams.pop(name)
         exchange, read = next(iter(team.reads.items()))
+        try:
+            with only_reading():
+                if not self._go_on(ctx, team, read):
+                    return
+        except Defect as error:
+            read.fail(ctx, error)
+        self._forget(name, exchange)
+
+    def _go_on(self, ctx: Context, team: _TeamReads, read: _Read) -> bool:
+        """Build one slice. Returns whether that was the last, and the answer is sent."""
         if team.pieces is None:
             team.pieces = self._from_copy(read.principal, read.begin(ctx))
         cost = 0
@@ -110,12 +127,12 @@ class SlicedReads:
             if isinstance(piece, bytes):
                 team.blocks.append(piece)
             elif (cost := cost + piece) >= SLICE_COST:
-                return
+                return False
         if sum(map(len, team.blocks)) > MAX_JOINED_BYTES:
             read.finish(ctx, b"", tuple(team.blocks))
         else:
             read.finish(ctx, b"".join(team.blocks), ())
-        self._forget(name, exchange)
+        return True
 
     def _forget(self, name: str, exchange: int) -> None:
         team = self._teams[name]

@@ -62,7 +62,7 @@ class Kills:
         """Kill a task. The kill is stored until the task ends, and resent when its agent registers again."""
         agent = self.cluster.agents[task.agent_id]
         if task.state not in TERMINAL:
-            grace_ms = max(-1, min(grace_ms, validation.MAX_DURATION_MS))
+            grace_ms = _bounded(grace_ms)
             agent.kills[task.framework_id, task.task_id] = grace_ms
             if agent.connected:
                 ctx.send(
@@ -78,7 +78,7 @@ class Kills:
         """Kill an unknown task. An agent that is still expected may have it; otherwise report its state."""
         agent = self.cluster.agents.get(message.agent_id)
         if agent is not None and not agent.registered and len(agent.kills) < MAX_KILLS:
-            agent.kills[framework.framework_id, message.task_id] = max(-1, message.grace_ms)
+            agent.kills[framework.framework_id, message.task_id] = _bounded(message.grace_ms)
             return
         status = explicit(self.cluster, framework, message.task_id, message.agent_id, ctx.now_us)
         if status is not None:
@@ -172,3 +172,7 @@ class Kills:
 
     def _info_of(self, task: TaskEntry) -> FrameworkInfo:
         return self.cluster.frameworks[task.framework_id].info
+
+
+def _bounded(grace_ms: int) -> int:
+    return max(-1, min(grace_ms, validation.MAX_DURATION_MS))

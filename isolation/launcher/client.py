@@ -38,6 +38,7 @@ from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import local
 from mesos_actor.protocol.messages.containers import LaunchContainer, ReportCondition
 from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.validation.rules import MAX_DURATION_MS
 from mesos_actor.transport.descriptors import inherited
 
 IDLE_S = 60.0
@@ -249,7 +250,7 @@ class LauncherClient:
         self._say(packed)
 
     def kill(self, container_id: str, grace_ms: int) -> None:
-        packed = pack({"k": "kill", "id": container_id, "grace_ms": grace_ms})
+        packed = pack({"k": "kill", "id": container_id, "grace_ms": min(grace_ms, MAX_DURATION_MS)})
         self._kills[container_id] = packed
         self._say(packed)
 

@@ -20,6 +20,7 @@ from mesos_actor.protocol.mesos.structs import MAX_DEPTH, decoder, normal, plain
 MAX_NAMED = 1_000
 """Limit on the missing fields listed in one error."""
 
+MAX_DOUBLE = 1.7976931348623157e308
 _ABSENT = object()
 
 
@@ -151,14 +152,14 @@ def _text(field: Field, text: str) -> object:
 
 
 def _number(field: Field, value: float) -> float:
-    if field.type == "double":
-        return float(value)
-    if field.type not in INTEGERS:
+    if field.type == "double" and isinstance(value, float):
+        return value
+    if field.type not in ("double", *INTEGERS):
         raise Unfit(f"Not expecting a JSON number for field '{field.name}'")
-    lowest, highest = INTEGERS[field.type]
+    lowest, highest = INTEGERS.get(field.type, (-MAX_DOUBLE, MAX_DOUBLE))
     if not lowest <= value <= highest:
         raise Unfit(f"Number {value} is out of range for field '{field.name}', which is of type {field.type}")
-    return int(value)
+    return float(value) if field.type == "double" else int(value)
 
 
 def _bytes(field: Field, text: str) -> bytes:

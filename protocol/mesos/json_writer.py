@@ -18,7 +18,7 @@ _ENCODER = msgspec.json.Encoder()
 
 def write(kind: str, value: dict[str, Any]) -> bytes:
     """Encode `value` as JSON. Raises msgspec.ValidationError if it is not a valid `kind`."""
-    written = _ENCODER.encode(msgspec.convert(value, struct(kind)))
+    written = _ENCODER.encode(msgspec.convert(value, struct(kind, True)))
     if written.isascii():
         return written
     # Some clients count a record's length in characters.

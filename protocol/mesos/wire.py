@@ -31,7 +31,7 @@ def read(kind: str, data: bytes) -> dict[str, Any]:
 
 def write(kind: str, value: dict[str, Any]) -> bytes:
     """Encode `value` as protobuf. Raises msgspec.ValidationError if it is not a valid `kind`."""
-    return _message(message(kind), normal(kind, value))
+    return _message(message(kind), normal(kind, value, is_output=True))
 
 
 class _Reader:

@@ -173,7 +173,8 @@ def test_no_request_crashes_the_agent_or_goes_unanswered(rng: random.Random, tex
             }
         )
         method, headers = rng.choice(("GET", "POST", "HEAD")), {"content-type": rng.choice(list(WRITERS))}
-        assert scene.get(f"{path}?{query}", "anonymous", method=method, headers=headers, body=noise).status
+        exchange = scene.get(f"{path}?{query}", "anonymous", method=method, headers=headers, body=noise)
+        assert exchange.status and b"request_failed" not in exchange.body
     for path, kind in [("/api/v1", "agent.Call"), ("/api/v1/executor", "executor.Call")] * 20:
         call, media_type = generated(rng, kind, words), rng.choice(list(WRITERS))
         for kill in (call[name] for name in ("kill_container", "kill_nested_container") if name in call):
@@ -185,6 +186,7 @@ def test_no_request_crashes_the_agent_or_goes_unanswered(rng: random.Random, tex
             body = records(kind, call, True) * 2 + noise
         exchange = scene.get(path, "anonymous", method="POST", headers=headers, body=body)
         assert exchange.status or call["type"].startswith("WAIT_")
+        assert b"request_failed" not in exchange.body
     scene.sim.check()
     assert scene.containers["t"] in scene.agent.running()
 

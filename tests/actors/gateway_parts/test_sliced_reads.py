@@ -142,3 +142,32 @@ def test_an_agent_builds_its_state_in_slices_too() -> None:
         scene.sim.run(3)
 
     assert tuple(one.body for one in exchanges) == whole
+
+
+@pytest.mark.parametrize("table", [TABLE, AccessTable()], ids=["teams", "alone"])
+@pytest.mark.parametrize("what", ["GET_STATE", "/state", "SUBSCRIBE", "event"])
+def test_a_bug_in_a_read_ends_only_that_request(what: str, table: AccessTable) -> None:
+    cluster = gateway()
+    state_of(cluster).access.load(table)
+    faulty = replace(task(TASKS), name=object())  # no encoder takes it
+    if what != "event":
+        state_of(cluster).put_task(faulty)
+    exchange = begin(cluster, what.replace("event", "SUBSCRIBE"))
+    run_slices(cluster)
+    if what == "event":
+        change(cluster, faulty)
+
+    last = [one for one in cluster.to_http if isinstance(one, HttpChunks | HttpResponse)][-1]
+    assert last.exchange == exchange
+    assert last.last if isinstance(last, HttpChunks) else last.status == 500
+    assert cluster.gateway.streams.open == {} and cluster.ask("/health").status == 200
+
+
+@pytest.mark.parametrize("what", ["GET_STATE", "/state", "/frameworks", "/state-summary"])
+def test_a_framework_of_mesos_api_may_have_no_role(what: str) -> None:
+    cluster = gateway()
+    state_of(cluster).put_framework(FrameworkRow(LAB, FrameworkInfo("x", roles=(), principal=EVE, capabilities=())))
+    exchange = begin(cluster, what)
+    run_slices(cluster)
+
+    assert answers(cluster)[exchange].status == 200

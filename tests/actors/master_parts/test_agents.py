@@ -40,6 +40,7 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, ExecutorReport
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.validation.rules import MAX_DURATION_MS
 from tests.actors.master_world import FOUR, ONE, World, report, task
 from tests.protocol.test_access import rule
 
@@ -547,11 +548,11 @@ def test_a_kill_for_an_agent_that_is_still_expected_waits_for_it() -> None:
     world.start()
     world.framework(framework_id=framework)
 
-    world.deliver(F, Kill(framework, TaskId("t"), agent_id))
+    world.deliver(F, Kill(framework, TaskId("t"), agent_id, grace_ms=2**63))
     world.deliver(F, Kill(framework, TaskId("u"), agent_id))
     world.agent(agent_id=agent_id, tasks=[report(framework)])
 
-    assert [m.task_id for m in world.take(A, KillTask)] == ["t"]
+    assert [(m.task_id, m.grace_ms) for m in world.take(A, KillTask)] == [("t", MAX_DURATION_MS)]
 
 
 # -- gone, left

@@ -10,6 +10,7 @@ import pytest
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.mesos import codec, wire
 from mesos_actor.protocol.mesos.errors import CallError
+from mesos_actor.protocol.mesos.structs import MAX_ITEMS
 
 FRAMEWORK = {"user": "root", "name": "n"}
 ACCEPT = {"type": "ACCEPT", "framework_id": {"value": "f"}}
@@ -237,3 +238,18 @@ def test_bytes_that_are_not_utf_8_do_not_spoil_the_rest() -> None:
     body = json.dumps(_subscribe(name="NAME")).encode().replace(b"NAME", b"a\xffb")
 
     assert codec.read_json("scheduler.Call", body)["subscribe"]["framework_info"]["name"] == "a\ufffdb"
+
+
+@pytest.mark.parametrize("number", [str(10**400), f'"{-(10**400)}"'], ids=["number", "text"])
+def test_an_integer_beyond_a_double_is_refused(number: str) -> None:
+    with pytest.raises(CallError, match="out of range for field 'refuse_seconds'"):
+        codec.read_json("Filters", f'{{"refuse_seconds": {number}}}'.encode())
+
+
+def test_output_may_have_longer_lists_than_input() -> None:
+    command = {"arguments": [""] * (MAX_ITEMS + 1)}
+
+    for write, read in ((codec.write_json, codec.read_json), (codec.write_protobuf, codec.read_protobuf)):
+        written = write("CommandInfo", command)
+        with pytest.raises(CallError):
+            read("CommandInfo", written)

@@ -30,7 +30,8 @@ from mesos_actor.protocol.ids import Address, Node, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import FrameworkOpened, FrameworkOver
 from mesos_actor.protocol.messages.http import ActorFailed, HttpGone, HttpRequest, PeerGone
-from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, Refused
+from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.protocol.senders import Sender
 
@@ -149,5 +150,7 @@ class MasterGateway(Actor):
         """Pass the leader's refusal to the page, the order or the watch that it concerns."""
         if self.page.refused(ctx, sender, message):
             return
-        if message.operation_id != MEASURE_TERM and not self.orders.refused(ctx, message):
+        if message.operation_id == MEASURE_TERM or self.orders.refused(ctx, message):
+            return
+        if message.about in ("", Watch.__name__) or message.reason in ASK_ELSEWHERE:
             self.feed.refused(ctx, sender, message)

@@ -12,9 +12,11 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
+from mesos_actor.actors.framework_parts.message_sizes import encoded
 from mesos_actor.actors.gateway_parts.answers import answer
 from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
 from mesos_actor.protocol.access import ORDER_RIGHTS
+from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.base import Message
@@ -70,8 +72,8 @@ class Orders:
         """Send `messages` to the leader and respond once all are answered: with `success`, or with `status_of` the
         first refusal's reason.
 
-        The leader authorizes and audits each message as one of the client's. Raises CallError if too many orders are
-        pending.
+        The leader authorizes and audits each message as one of the client's. Raises CallError if one exceeds a limit of
+        the protocol, or too many orders are pending.
         """
         master, access = self._mirror.state.master, self._mirror.access
         # With `as_client`, the process's own key is the client's.
@@ -82,6 +84,11 @@ class Orders:
                 raise CallError(403, "403 Forbidden.")  # a leader of an older release would take the order as ours
             if kind in ORDER_RIGHTS:
                 messages = messages[:1]  # one refusal is enough for the audit log, and fills no queue
+        try:
+            for message in messages:
+                encoded(kind, message)  # the leader's refusal of an unreadable message names no operation
+        except LocalError as error:
+            raise CallError(400, str(error)) from None
         owners = (one.request.principal for one in self._orders.values())
         if access.is_full_for(request.principal, len(self._orders) + len(messages) - 1, MAX_ORDERS, owners):
             raise CallError(503, f"{len(self._orders)} orders wait for the leading master; try again later")

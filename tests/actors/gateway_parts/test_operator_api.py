@@ -9,6 +9,7 @@ import pytest
 from mesos_actor.actors.gateway_parts import event_streams
 from mesos_actor.actors.gateway_parts.answers import PROTOBUF
 from mesos_actor.protocol.mesos.codec import read_json, read_protobuf, write_protobuf
+from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.gateway_cluster import Cluster
 
@@ -145,3 +146,13 @@ def without_empty_lists(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: without_empty_lists(one) for name, one in value.items() if one != []}
     return [without_empty_lists(one) for one in value] if isinstance(value, list) else value
+
+
+def test_an_order_that_the_leader_cannot_read_or_refuses_late_does_not_hide_the_leader() -> None:
+    cluster = Cluster()
+    refused = cluster.call("UPDATE_WEIGHTS", {"weight_infos": [{"role": "r" * 1_001, "weight": 1}]})
+    leader = cluster.gateway.feed.leader
+
+    cluster._turn("on_message", leader, Refused("unauthorized", "no", about="SetRoleWeight"))
+
+    assert refused.status == 400 and cluster.gateway.feed.leader == leader != ""

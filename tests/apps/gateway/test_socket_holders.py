@@ -47,7 +47,7 @@ def test_connections_that_arrive_during_a_search_share_the_next_one(monkeypatch:
         holders, done = SocketHolders(lambda: {ContainerId("e"): os.getpid()}), asyncio.Event()
         server = AgentServer("", 0, lambda *_: Principal(""), holders)
         for port in range(101):
-            connection = HttpConnection(server, str, InputTurns(str), None)
+            connection = HttpConnection(server, str, InputTurns(str, bool), None)
             connection.peer, connection.here = ("127.0.0.1", port), "127.0.0.1:1"
             holders.search(connection, done.set if port else lambda: None)
             if port % 2:

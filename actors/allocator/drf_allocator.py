@@ -17,7 +17,7 @@ from mesos_actor.actors.allocator import report as allocator_report
 from mesos_actor.actors.allocator import run
 from mesos_actor.actors.allocator.agent_pool import AgentPool
 from mesos_actor.actors.allocator.demand import Wanted
-from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH, repay
+from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH, end_pauses, repay
 from mesos_actor.actors.allocator.interface import Allocation, Refusal
 from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
 from mesos_actor.actors.allocator.policy import Policy
@@ -251,7 +251,9 @@ class DrfAllocator:
         for client in self._state.seats.rotate():
             self._state.settle(client)
         self._state.suitability.renew(WORK_PER_BATCH)
-        return self.allocate(now_us, rng)
+        offers = self.allocate(now_us, rng)
+        end_pauses(self._state)
+        return offers
 
     def next_expiry_us(self) -> int | None:
         """When the next filter expires and `allocate` should be called; None if there is no filter."""

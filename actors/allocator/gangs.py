@@ -29,10 +29,16 @@ def repay(state: AllocatorState, visits: int) -> None:
     state.gang_visits = {team: owed - part for team, owed in state.gang_visits.items() if owed > part}
 
 
+def end_pauses(state: AllocatorState) -> None:
+    """After a batch run, let the paused gangs of a team search again if all its other gangs could."""
+    in_debt = {team for team, owed in state.gang_visits.items() if owed >= VISITS_PER_BATCH}
+    state.paused_gangs = {one for one in state.paused_gangs if one in state.waiting and state.team_of(one) in in_debt}
+
+
 def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> list[Part]:
     """The offers that hold the whole gang, each cut to its tasks; empty if there are none. Allocates nothing."""
     owed = state.gang_visits.get(team := state.team_of(client), 0)
-    if owed >= VISITS_PER_BATCH or not wanted.is_untouched:
+    if owed >= VISITS_PER_BATCH or client in state.paused_gangs or not wanted.is_untouched:
         return []
     missing = [demand.count for demand in wanted.demands]
     parts: list[Part] = []
@@ -53,6 +59,8 @@ def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> lis
             if not any(missing):
                 break
     state.gang_visits[team] = owed + visits
+    if any(missing) and owed + visits >= VISITS_PER_BATCH:
+        state.paused_gangs.add(client)
     for _, bundle, _ in parts:
         _charge(state, client, bundle, -1)
     if state.filled is not None:

@@ -77,6 +77,8 @@ class AllocatorState:
         """The master replaces its `unmet`, because only the master knows the agents' host names."""
         self.gang_visits: dict[str, int] = {}
         """Team -> the visits of its searches for gangs that are not repaid yet (gangs.py)."""
+        self.paused_gangs: set[RoleMember] = set()
+        """Their failed searches used up their teams' visits. Otherwise they would do so again before any other gang."""
         self._is_stale = False
         """`totals` differ from those that the tree is ordered by."""
         self._min_millicpus = min_millicpus

@@ -140,7 +140,11 @@ class Offers:
         name, owner = framework.framework_id, framework.info.principal
         roles = [role for role in framework.info.roles if self.cluster.access.may_use_role(owner, role)]
         self.allocator.update_framework(name, roles, framework.suppressed)
-        if len(roles) < len(framework.info.roles):
+        lost_before, framework.lost_roles = framework.lost_roles, frozenset(framework.info.roles).difference(roles)
+        if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
+            self.allocator.set_demand(name, framework.demands)
+            self._watch_demand(ctx)
+        if framework.lost_roles:
             offers = filter(None, map(self.outstanding.get, self.outstanding.of_framework(name)))
             self.rescind(ctx, [one.offer.offer_id for one in offers if one.offer.role not in roles], "quota", 0, True)
 

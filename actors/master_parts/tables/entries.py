@@ -342,6 +342,7 @@ class FrameworkEntry:
         "info",
         "job",
         "last_resources",
+        "lost_roles",
         "meets_protection_until_us",
         "number",
         "operation_id",
@@ -379,6 +380,8 @@ class FrameworkEntry:
         #: the pid of the native driver that subscribed last; empty for any other scheduler
         self.driver = ""
         self.suppressed: tuple[Role, ...] = ()
+        #: those of its roles that its owner may no longer use
+        self.lost_roles: frozenset[Role] = frozenset()
         self.tasks: dict[TaskId, TaskEntry] = {}
         #: the resources of its newest task; equal tasks share this object to save memory
         self.last_resources = Resources()

@@ -60,6 +60,21 @@ def test_a_gang_that_fits_nowhere_is_given_up_and_stops_no_search_of_another_tea
     assert unmet.call_count == 20 * 100 + 1
 
 
+def test_gangs_that_use_up_the_visits_take_turns_with_the_other_gangs_of_their_team() -> None:
+    allocator, shape = build(["cpus:4;mem:400"] * 40, ["first", "second", "third"]), Resources.of(cpus=1)
+    state, patterns = allocator.policy.state, tuple(f"a~{n}" for n in range(30))
+    state.suitability.unmet = lambda demand, _agent: "unmet" if demand.constraints else None
+    for name, constraints in (("first", patterns), ("second", patterns), ("third", ())):
+        allocator.set_demand(FrameworkId(name), [Demand(Role(name), shape, 2, gang=True, constraints=constraints)])
+
+    def served() -> set[str]:
+        return {one.role for _ in range(4) for one in allocator.allocate_all(0, random.Random(1))}
+
+    assert served() == {"third"}
+    state.suitability.unmet = lambda _demand, _agent: None
+    assert served() == {"first", "second"}
+
+
 def test_plans_that_find_nothing_delay_no_preemption_of_another_team(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (preemption, turns):
         monkeypatch.setattr(module, "WORK_PER_TURN", 10)
@@ -160,6 +175,20 @@ def test_a_team_that_goes_last_loses_early_only_the_offers_that_its_guarantee_do
     sim.run(1)
 
     assert len({agent for offer, agent in kept.items() if sim.leader.offers.get(offer)}) == 1
+
+
+def test_a_gang_is_still_one_after_its_owner_has_lost_and_regained_the_role() -> None:
+    sim = among_teams(0)
+    gang = submit(sim, 2, 999, "lab", by="eve", cpus=2, gang=True)
+    sim.run(0.1)
+    for member in ("mallory", "eve"):
+        rules = (rule("@lab", members=member, roles="lab", users=":agent"),)
+        sim.clients.ask(partial(ChangeAccess, rules=rules))
+        sim.run(0.5)
+    for _ in range(3):
+        sim.add_agent("cpus:3;mem:1024")
+
+    sim.until(lambda: running(gang) == 2, 5)
 
 
 def test_a_framework_gets_and_preempts_nothing_in_a_role_that_its_owner_has_lost() -> None:

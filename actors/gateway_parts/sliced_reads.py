@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.gateway_parts.answers import HTTP, JSON, Defect, only_reading, refuse
@@ -64,12 +66,12 @@ class SlicedReads:
 
     def answer(self, ctx: Context, request: HttpRequest, build: Callable[[], Pieces], kind: str = JSON) -> None:
         """Answer with the pieces of `build()`, of the media type `kind`. Raises CallError as `run` does."""
-        exchange = request.exchange
+        waiting = replace(request, body=b"")  # a team's waiting bodies could take gigabytes
 
         def finish(ctx: Context, body: bytes, blocks: tuple[bytes, ...]) -> None:
-            ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", kind),), body, blocks=blocks))
+            ctx.send(HTTP, HttpResponse(waiting.exchange, 200, (("Content-Type", kind),), body, blocks=blocks))
 
-        self.run(ctx, request, lambda _ctx: build(), finish, lambda ctx, error: refuse(ctx, request, error))
+        self.run(ctx, request, lambda _ctx: build(), finish, lambda ctx, error: refuse(ctx, waiting, error))
 
     def run(self, ctx: Context, request: HttpRequest, begin: Begin, finish: Finish, fail: Fail) -> None:
         """Run a read: at once if it is short, or unless there are several teams. Raises CallError (503) if the team has

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterator
 from unittest.mock import patch
 
@@ -107,6 +108,16 @@ def test_teams_take_turns_and_one_teams_reads_wait_for_each_other() -> None:
     found = [(exchange, one.status) for exchange, one in answers(cluster).items() if exchange != refused]
     assert (found, answers(cluster)[refused].status) == ([(others, 200), (first, 200), (second, 200)], 503)
     assert LAB.encode() not in answers(cluster)[others].body
+
+
+@pytest.mark.parametrize("what", ["GET_STATE", "SUBSCRIBE", "/state"])
+def test_a_waiting_read_does_not_keep_the_body_of_its_request(what: str) -> None:
+    cluster, body = gateway(), json.dumps({"type": what}).encode()
+    references = sys.getrefcount(body)
+
+    cluster.begin(what if what.startswith("/") else "/api/v1", body, "POST", EVE, content_type=JSON)
+
+    assert sliced_reads.TIMER in cluster.timers and sys.getrefcount(body) == references
 
 
 def test_events_wait_for_the_snapshot_of_their_stream() -> None:

@@ -6,11 +6,14 @@ nothing could fill the agent's memory and disk. A running command task is not co
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
 
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Status, Task
 
 MAX_TASK_BYTES = 256 << 20
@@ -18,6 +21,8 @@ MAX_TASK_BYTES = 256 << 20
 MAX_UPDATE_BYTES = 128 << 20
 """A team's unacknowledged updates. At the limit, its executors must send theirs again later."""
 TOO_MUCH_RETAINED = f"The agent keeps {MAX_TASK_BYTES >> 20} MiB of your team's tasks; acknowledge their ends"
+UPDATE_BYTES = 300
+"""About the size of an update without data, message or labels."""
 RECOUNT_US = 100_000
 """The least interval between two counts of a team that is at a limit."""
 
@@ -77,5 +82,17 @@ def _task_bytes(run: TaskRun) -> int:
 
 
 def _update_bytes(run: TaskRun) -> int:
-    labels = (text for status in run.stream.pending for label in status.labels for text in label)
-    return sum(len(status.data) + len(status.message) for status in run.stream.pending) + sum(map(len, labels))
+    return sum(map(_status_bytes, run.stream.pending))
+
+
+def _status_bytes(status: Status) -> int:
+    return len(status.data) + len(status.message) + sum(len(key) + len(value) for key, value in status.labels)
+
+
+def smallest_team_first(updates: list[Update], teams: Mapping[FrameworkId, str]) -> list[Update]:
+    """Order updates by the size of all of their team's, and otherwise as before. A link drops what exceeds its queue,
+    so one team's retries could otherwise displace the same update of another each time."""
+    sizes_bytes: Counter[str | None] = Counter()
+    for update in updates:
+        sizes_bytes[teams.get(update.framework_id)] += UPDATE_BYTES + _status_bytes(update.status)
+    return sorted(updates, key=lambda update: sizes_bytes[teams.get(update.framework_id)])

@@ -15,7 +15,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.check_results import is_healthy, with_checks
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome, run_id
 from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.retained_data import RetainedData
+from mesos_actor.actors.agent_parts.retained_data import RetainedData, smallest_team_first
 from mesos_actor.actors.agent_parts.update_streams import Stream, UpdateStreams
 from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun, Workload
 from mesos_actor.actors.composition import timer
@@ -374,6 +374,8 @@ class StatusUpdates:
     def _send(self, ctx: Context, updates: list[Update]) -> None:
         if self._batch:
             self.on_batch_timer(ctx)
+        if self._workload.access.has_rivals and len({update.framework_id for update in updates}) > 1:
+            updates = smallest_team_first(updates, self._workload.teams())
         for update in updates:
             ctx.send(self._registration.master, update)
             if ctx.sometimes("update-sent-twice"):

@@ -20,6 +20,8 @@ FAULT_GRACE_US: dict[FaultKind, int] = {
     "starved": 60 * SECOND_US,
 }
 """How long a fault must last to be a problem: every task waits for an offer, and for its first check."""
+MAX_QUOTED_CHARS = 300
+"""How much of a client's text a problem repeats. `status` has many problems in one row."""
 
 
 def of_framework(framework: FrameworkEntry, now_us: int, is_name_unique: bool) -> Iterator[Problem]:
@@ -106,13 +108,14 @@ def _needs(progress: Progress) -> str:
     if not progress.pending:
         return "this size"
     first = progress.pending[0]
-    return str(first.resources) + (f" with {', '.join(first.constraints)}" if first.constraints else "")
+    text = str(first.resources) + (f" with {', '.join(first.constraints)}" if first.constraints else "")
+    return text if len(text) <= MAX_QUOTED_CHARS else f"{text[:MAX_QUOTED_CHARS]}..."
 
 
 def _failed_check(framework: FrameworkEntry, task_id: str) -> str:
     """The agent's report of the failed check. A scheduler that was restarted since then does not have it."""
     task = framework.tasks.get(TaskId(task_id))
-    return task.history[-1][3][:300] if task is not None and task.healthy is False else ""
+    return task.history[-1][3][:MAX_QUOTED_CHARS] if task is not None and task.healthy is False else ""
 
 
 def _last_end(framework: FrameworkEntry, task_id: str) -> str:
@@ -121,5 +124,5 @@ def _last_end(framework: FrameworkEntry, task_id: str) -> str:
     for task in reversed(framework.completed):
         if task.task_id.rpartition(".")[0] == copy:
             _, state, reason, message = task.history[-1]
-            return f"Last, {task.task_id}: {(message or reason or state)[:300]}."
+            return f"Last, {task.task_id}: {(message or reason or state)[:MAX_QUOTED_CHARS]}."
     return ""

@@ -13,6 +13,7 @@ import stat
 import threading
 from collections.abc import Callable
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -201,6 +202,11 @@ class ContainerThread:
             problem = volume_error(msgspec.structs.replace(volume, host_path=real), self._options.volume_roots)
             if problem is None and not os.path.lexists(real):
                 problem = f"volume: 'host_path' {volume.host_path!r} does not exist on this host"
+            if problem is None and launch.has_rivals and (place := _changeable_parent(Path(real))):
+                problem = (
+                    f"volume: other users than the agent's can write to {place}, and could replace {real} with a link"
+                    " before Docker Engine mounts it; mount that directory itself, or use the type 'linux'"
+                )
             if problem is not None:
                 raise LaunchFailed("sandbox", problem)
             mount["Source"] = real
@@ -322,3 +328,15 @@ def rights_of(user: str) -> tuple[int, int, Reader] | None:
         uid = int(name) if name.isdecimal() and len(name) < 10 else NOBODY
         gid = int(group) if group.isdecimal() and len(group) < 10 else NOBODY
         return uid, gid, Reader(uid, ())
+
+
+def _changeable_parent(path: Path) -> Path | None:
+    """The first directory above `path` in which a user other than root and the agent's can replace a part of it."""
+    trusted, child = (0, os.geteuid()), os.lstat(path)
+    for parent in path.parents:
+        found = os.lstat(parent)
+        is_protected = found.st_mode & stat.S_ISVTX and child.st_uid in trusted
+        if found.st_uid not in trusted or (found.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not is_protected):
+            return parent
+        child = found
+    return None

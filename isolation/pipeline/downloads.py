@@ -11,6 +11,7 @@ import hashlib
 import os
 import shutil
 import threading
+from collections import Counter
 from collections.abc import Iterator
 from io import BufferedRandom, BufferedReader
 from pathlib import Path
@@ -92,10 +93,14 @@ class Downloads:
             return file
 
     def shrink(self, limit_bytes: int) -> None:
-        """Evict the least recently used files above the limit. A file that is being copied stays readable."""
+        """Evict files above the limit, each time the least recently used one of the principal that has most. A file
+        that is being copied stays readable."""
         with self._changed:
             while len(self._entries) > MAX_ENTRIES or sum(size for _, size in self._entries.values()) > limit_bytes:
-                os.close(self._entries.pop(next(iter(self._entries)))[0])
+                used: Counter[str] = Counter()
+                for (principal, _, _), (_, size_bytes) in self._entries.items():
+                    used[principal] += 1 if len(self._entries) > MAX_ENTRIES else size_bytes
+                os.close(self._entries.pop(max(self._entries, key=lambda key: used[key[0]]))[0])
 
     @contextlib.contextmanager
     def _claim(self, key: Key, cancelled: threading.Event) -> Iterator[None]:

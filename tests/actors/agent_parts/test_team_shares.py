@@ -24,6 +24,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
+from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.resources.bundle import Resources
@@ -144,3 +145,19 @@ def test_a_teams_sessions_start_at_intervals_after_a_burst_and_delay_no_other_te
     last = f"lab{START_BURST + 4}"
     to_port = [call.args[2] for call in send.call_args_list if call.args[1] == EXEC]
     assert [type(one) for one in to_port if one.session == last][:2] == [SpawnExec, ReadExec]
+
+
+def test_after_a_registration_the_team_with_fewer_pending_updates_goes_first(send: Any) -> None:
+    sim = among_teams(1)
+    owners = [Owner([command_task(f"t{n}", ["sleep", "2"], SMALL) for n in range(count)]) for count in (3, 1)]
+    for owner, (role, principal) in zip(owners, (("lab", "eve"), ("ads", "ann")), strict=True):
+        owner.roles = (role,)
+        sim.add_framework(lambda owner=owner: owner, principal=principal)  # type: ignore[misc]
+        sim.run(0.5)
+    sim.faults.crash("master-0", at_s=sim.now_s + 0.1, restart_after_s=4)
+    sim.run(3)
+    send.reset_mock()
+    sim.until(lambda: sim.agents[0].actor.registration.connected)
+
+    lab, ads = (owner.framework_id for owner in owners)
+    assert [update.framework_id for update in sent(send, Update)][:4] == [ads, lab, lab, lab]

@@ -158,3 +158,12 @@ def test_why_names_a_limit_even_if_the_hosts_are_full_too() -> None:
 
     ask(sim, UpdateQuotas(OperationId("r"), (Quota(Role("eng"), limits={"cpus": 6_000}),)), "cluster")
     assert "limit" not in rows(sim, "why", framework_id=web)[0]
+
+
+def test_a_problem_quotes_only_the_start_of_long_constraints() -> None:
+    sim = cluster(agents=1)
+    submit(sim, "service", WEB | {"constraints": [f"hostname=={n}{'x' * 900}" for n in range(9)]})
+    sim.run(8)
+
+    (problem,) = rows(sim, "problems")
+    assert "hostname==0xxx" in problem["text"] and len(problem["text"]) < 1_000

@@ -14,6 +14,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker import container_thread as docker_watch
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
@@ -342,7 +343,7 @@ def test_downloads_are_cached_for_their_principal_only(bench: Any, make_launch: 
         bench.send(replace(launch, principal="eve"))
         bench.expect(ContainerFailed, A)
 
-    assert download.call_args.args[-1] == "eve"
+    assert download.call_args.args[4] == "eve"
 
 
 @pytest.mark.parametrize(("pull", "pulled"), [("missing", 1), ("always", 2)])
@@ -391,10 +392,24 @@ def test_volume_is_given_with_its_links_resolved(
         "Target": "/data",
         "ReadOnly": True,
     }
-    for name, text in (("out", "this agent lets tasks use"), ("missing", "does not exist on this host")):
+    (tmp_path / "allowed").chmod(0o777)
+    refusals = {"out": "this agent lets tasks use", "missing": "does not exist on this host", "real": "could replace"}
+    for name, text in refusals.items():
         bad = ContainerSpec("app", volumes=(Volume(str(tmp_path / "allowed" / name), "/data"),))
-        bench.send(make_launch(name, Command(("true",), container=bad)))
+        bench.send(replace(make_launch(name, Command(("true",), container=bad)), team_name="lab"))
         assert text in bench.expect(ContainerFailed, name).text
+
+
+@pytest.mark.parametrize(("mode", "is_refused"), [(0o755, False), (0o1777, False), (0o775, True), (0o757, True)])
+def test_a_directory_that_others_can_write_makes_the_paths_below_it_changeable(
+    tmp_path: Path, mode: int, is_refused: bool
+) -> None:
+    (volume := tmp_path / "shared" / "data" / "sub").mkdir(parents=True)
+    (tmp_path / "shared" / "data").chmod(0o755)
+    (tmp_path / "shared").chmod(mode)
+
+    assert container_thread._changeable_parent(volume) == (tmp_path / "shared" if is_refused else None)
+    assert container_thread._changeable_parent(tmp_path / "shared") is None
 
 
 def test_a_named_volume_must_exist_with_its_driver(

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from socketserver import StreamRequestHandler, TCPServer
+from unittest.mock import patch
 
 import pytest
 
@@ -69,6 +70,16 @@ def test_the_cache_shares_downloads_and_evicts_the_least_recently_used(server: S
     with ThreadPoolExecutor(3) as pool:
         assert {*pool.map(get, "aaa"), *map(get, "bacab")} == {b"12345"}
     assert (server.paths, list(tmp_path.iterdir())) == (["/a", "/b", "/c", "/b"], [])
+    downloads.shrink(0)
+
+
+def test_a_principal_that_fills_the_cache_evicts_its_own_files(server: Server, tmp_path: Path) -> None:
+    downloads = Downloads(ContainerSettings(fetcher_cache_bytes=1_000))
+    with patch("mesos_actor.isolation.pipeline.downloads.MAX_ENTRIES", 2):
+        for principal, name in (("ann", "a"), ("eve", "a"), ("eve", "b")):
+            downloads.open(parse_uri(f"{server.url}/{name}#cache"), tmp_path, 100, NEVER, principal).close()
+
+    assert [(principal, url[-1]) for principal, url, _ in downloads._entries] == [("ann", "a"), ("eve", "b")]
     downloads.shrink(0)
 
 

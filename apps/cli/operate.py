@@ -116,14 +116,32 @@ def list_services(
     for framework in _services(masters, key_dir, insecure, timeout, ""):
         shown = describe(Connection(masters, key_dir, insecure, timeout), framework)
         state = "removing" if shown.get("removing") else "active"
-        rows.append({**shown, "copies": []} if "away" in shown else {**shown, "state": state})
+        row = {**shown, "copies": []} if "away" in shown else {**shown, "state": state}
+        if not _is_readable(row):
+            known = {field: framework[field] for field in ("name", "framework_id", "state")}
+            row = known | {"copies": [], "away": f"{framework['name']}: its scheduler does not describe a service"}
+        rows.append(row)
     print_rows(rows, SERVICES, as_json, "no services; start one with: mesos-actor service apply FILE")
     for row in rows:
-        for copy in row["copies"]:
-            if copy.get("given_up"):
-                note(f"{row['name']}: {copy['given_up']}, and apply the service anew")
-        if told := held_up(row):
-            note(told)
+        for text in _notes(row):
+            note(text)
+
+
+def _notes(row: Row) -> list[str]:
+    reasons = filter(None, (copy.get("given_up") for copy in row["copies"]))
+    return [*(f"{row['name']}: {one}, and apply the service anew" for one in reasons), *filter(None, [held_up(row)])]
+
+
+def _is_readable(row: Row) -> bool:
+    """Any framework can call itself a service, and its answer must not keep the others from being listed."""
+    try:
+        _notes(row)
+        for column in SERVICES:
+            if callable(column.text):
+                column.text(row)
+    except (ArithmeticError, AttributeError, LookupError, TypeError):
+        return False
+    return "name" in row
 
 
 def _ready(row: Row) -> str:

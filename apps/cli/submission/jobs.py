@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from mesos_actor.apps.cli.output import fail, note
+from mesos_actor.apps.cli.output import note
 from mesos_actor.apps.cli.submission.away import away_text
 from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable
 from mesos_actor.protocol.ids import FrameworkId
@@ -124,7 +124,7 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
     with activity(f"waiting for the scheduler of {framework_id}"):
         while True:
             try:
-                answer = json.loads(client.order(*cluster, message).data)
+                data = client.order(*cluster, message).data
             except Unavailable as error:
                 rows = cluster.frameworks(framework_id=framework_id)
                 if not rows or "job" not in rows[0] or rows[0]["state"] == "removed":
@@ -133,9 +133,11 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
                     raise Unavailable(away_text(rows[0]) or str(error)) from None
                 time.sleep(4 * POLL_INTERVAL_S)
                 continue
-            if not isinstance(answer, dict):
-                fail(f"{framework_id} did not answer with a JSON object; it is no built-in scheduler")
-            return answer
+            try:
+                return msgspec.json.decode(data, type=dict[str, Any])
+            except (ValueError, RecursionError):
+                text = f"{framework_id} did not answer with a JSON object; it is no built-in scheduler"
+                raise InvalidInput(text) from None
 
 
 def describe(cluster: Connection, framework: Mapping[str, Any]) -> Row:

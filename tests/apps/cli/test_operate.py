@@ -112,6 +112,20 @@ def test_a_service_whose_last_copies_end_is_shown_to_be_removed(
     assert capsys.readouterr().out.splitlines()[1].split()[:3] == ["web", "c-0000", "removing"]
 
 
+@pytest.mark.parametrize("answer", [b"{}", b"[]", b"\xff", b'{"name": "x", "copies": [1]}', b'{"copies": []}'])
+def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], answer: bytes
+) -> None:
+    monkeypatch.setattr(client, "query", lambda *_: [row(labels={"mesos-actor/kind": "service"}, roles=["*"])])
+    monkeypatch.setattr(client, "order", lambda *_: OperationResult(OperationId("o"), True, data=answer))
+
+    with pytest.raises(SystemExit) as ended:
+        app.run(["service", "list"])
+
+    said = capsys.readouterr()
+    assert not ended.value.code and "?/?" in said.out and "scheduler" in said.err
+
+
 @pytest.mark.parametrize("instances", [0, 1])
 def test_restart_of_a_service_without_copies_says_how_to_start_them(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], instances: int

@@ -116,7 +116,7 @@ def list_services(
     for framework in _services(masters, key_dir, insecure, timeout, ""):
         shown = describe(Connection(masters, key_dir, insecure, timeout), framework)
         state = "removing" if shown.get("removing") else "active"
-        row = {**shown, "copies": []} if "away" in shown else {**shown, "state": state}
+        row: Row = {**shown, "copies": []} if "away" in shown else {**shown, "state": state}
         if not _is_readable(row):
             known = {field: framework[field] for field in ("name", "framework_id", "state")}
             row = known | {"copies": [], "away": f"{framework['name']}: its scheduler does not describe a service"}

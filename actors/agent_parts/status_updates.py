@@ -23,6 +23,7 @@ from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.actors.task_history import with_killer
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, local
 from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
+from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
 from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.checks import StopChecks
 from mesos_actor.protocol.messages.containers import ForgetContainer
@@ -117,7 +118,7 @@ class StatusUpdates:
             outcome.state,
             Source.AGENT,
             outcome.reason,
-            outcome.message,
+            outcome.message[:MAX_REASON_CHARS],
             self._registration.identity.agent_id,
             run.task.executor_id,
             run.container_id,
@@ -312,7 +313,7 @@ class StatusUpdates:
 
     def _dropped(self, ctx: Context, task_id: TaskId, reason: Reason, text: str, state: TaskState) -> Status:
         agent_id = self._registration.agent_id
-        return Status(task_id, state, Source.AGENT, reason, text, agent_id, timestamp_us=ctx.now_us)
+        return Status(task_id, state, Source.AGENT, reason, text[:MAX_REASON_CHARS], agent_id, timestamp_us=ctx.now_us)
 
     @handles(AcknowledgeUpdate, sender=Sender.LEADER)
     def on_acknowledge(self, ctx: Context, _sender: Address, message: AcknowledgeUpdate) -> None:

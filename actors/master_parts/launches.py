@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from mesos_actor.actors.accounting.recorder import launch_origin
@@ -48,6 +49,9 @@ TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""
 FEW_TASKS = 4
 """The resources of a launch with more tasks are subtracted together."""
+MAX_REPEATED_BYTES = 4 << 20
+"""Among several teams, the framework's info and secrets in all orders of one accept. Each launch is one order."""
+TOO_MANY_LAUNCHES = "Each launch sends the framework's info and secrets again; put the tasks into fewer launches"
 OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
 FULL_REFUSE_US = 1_000_000
@@ -64,7 +68,7 @@ _VOIDED = {
 class _Grant:
     """The offers that an accept uses, no longer outstanding: their agent, their role, and what is left of them."""
 
-    __slots__ = ("agent", "is_full", "offered", "origin", "rest", "role")
+    __slots__ = ("agent", "is_full", "offered", "origin", "repeated_bytes", "rest", "role")
 
     def __init__(self, agent: AgentEntry, role: Role, rest: Resources) -> None:
         self.agent = agent
@@ -72,6 +76,7 @@ class _Grant:
         self.offered = self.rest = rest
         self.origin: LaunchOrigin | None = None
         self.is_full = False
+        self.repeated_bytes = 0
 
 
 class _Void:
@@ -259,6 +264,10 @@ class Launches:
     ) -> tuple[int, str]:
         """Like `_launch`, but drop the tasks beyond the team's limits, and those that would start a preempted executor
         again. A group is dropped whole."""
+        if grant.repeated_bytes >= MAX_REPEATED_BYTES:
+            return self._drop(
+                ctx, framework, _Void(grant.agent.agent_id, Reason.TASK_INVALID, TOO_MANY_LAUNCHES), tasks
+            )
         mine = grant.agent.executors.get(framework.framework_id, {})
         ending = {name for name, entry in mine.items() if entry.preempted_until_us > ctx.now_us}
         if ending and (late := [task for task in tasks if task.executor_id in ending]):
@@ -370,6 +379,8 @@ class Launches:
         info, number = framework.info, self.cluster.last_number
         order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)
         ctx.send(agent.address, order)
+        if self.cluster.access.team_count > 1:
+            grant.repeated_bytes += len(msgpack.encode((info, secrets)))
 
     def _denial(self, framework: FrameworkEntry, grant: _Grant, task: Task, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch the task, or another task of its group."""

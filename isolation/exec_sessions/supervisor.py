@@ -24,6 +24,7 @@ from mesos_actor.isolation.launcher.process_tree import (
     children_of,
     descendants_of,
     kill_descendants,
+    reap_child,
     signal_if_same,
     stat_of,
 )
@@ -141,7 +142,7 @@ def _wait(command: int, task: int, agent: int) -> int:
         poll.register(descriptor, select.POLLIN)
     while True:
         ready = dict(poll.poll(REAP_INTERVAL_MS))
-        while (reaped := os.waitpid(-1, os.WNOHANG))[0]:
+        while (reaped := reap_child())[0]:
             if reaped[0] == command:
                 return reaped[1]
         if task in ready:

@@ -8,11 +8,14 @@ only: the launcher imports this.
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 
 PIPE_BYTES = 256 << 10
 """The requested pipe capacity. It stays at 64 KiB if the kernel refuses (fs.pipe-user-pages-soft)."""
+SPARE_SHARE = 2
+"""Pipes leave one in this many descriptors free."""
 
 ENDED_WITH_LAUNCHER = "the launcher that held its standard input has died, so that ended there"
 NO_INPUT = "it was launched without a standard input that can be written to"
@@ -24,7 +27,12 @@ class InputPipe:
     __slots__ = ("_writer", "ended", "reader", "taken_bytes")
 
     def __init__(self) -> None:
+        """Raises OSError, also if too few descriptors would be left for the launcher's other work."""
         self.reader, self._writer = os.pipe2(os.O_CLOEXEC)
+        if self._writer > (limit := os.sysconf("SC_OPEN_MAX")) - limit // SPARE_SHARE:
+            os.close(self.reader)
+            os.close(self._writer)
+            raise OSError(errno.EMFILE, f"the launcher may open {limit} files; raise the agent's `ulimit -n`")
         os.set_blocking(self._writer, False)
         with contextlib.suppress(OSError):
             fcntl.fcntl(self._writer, fcntl.F_SETPIPE_SZ, PIPE_BYTES)

@@ -206,3 +206,11 @@ def signal_if_same(pid: int, stat: Stat, number: int) -> bool:
         return False
     finally:
         os.close(handle)
+
+
+def reap_child() -> tuple[int, int]:
+    """Like `os.waitpid(-1, os.WNOHANG)`, but the status is always that of an exit. A child that has made us its tracer
+    (PTRACE_TRACEME) reports its stops too; nobody would continue it, so it is killed. Raises ChildProcessError."""
+    while (reaped := os.waitpid(-1, os.WNOHANG))[0] and os.WIFSTOPPED(reaped[1]):
+        os.kill(reaped[0], signal.SIGKILL)
+    return reaped

@@ -280,8 +280,15 @@ def _fork(program: Program, path: str) -> tuple[int, int]:
     identity = None if _is_own_user(program.user) else _user(program.user)
     if identity is not None and os.geteuid() != 0:
         raise SpawnError("spawn", f"user: only an agent run by root can start a command as {program.user!r}")
-    reader, writer = os.pipe2(os.O_CLOEXEC)
-    pid = os.fork()
+    pipe: list[int] = []
+    try:
+        pipe += os.pipe2(os.O_CLOEXEC)
+        pid = os.fork()
+    except OSError as error:
+        for descriptor in pipe:
+            os.close(descriptor)
+        raise SpawnError("spawn", f"cannot start a process: {_words(error)}") from None
+    reader, writer = pipe
     if pid == 0:
         _become(program, path, identity, writer)
     os.close(writer)

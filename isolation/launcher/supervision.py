@@ -201,7 +201,7 @@ class Watcher:
         somebody = False
         while True:
             try:
-                pid, status = os.waitpid(-1, os.WNOHANG)
+                pid, status = tree.reap_child()
             except ChildProcessError:
                 break
             if pid == 0:

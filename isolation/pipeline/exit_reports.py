@@ -14,6 +14,7 @@ from typing import TypeVar
 from mesos_actor.isolation.containerizer import ACCEPTS
 from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import may_send
@@ -69,7 +70,7 @@ class ExitReporter:
 
     def tell_failed(self, container_id: ContainerId, reason: str, text: str) -> None:
         """Report a failed launch."""
-        self.tell(self.remember(ContainerFailed(container_id, reason, text)))
+        self.tell(self.remember(ContainerFailed(container_id, reason, text[:MAX_REASON_CHARS])))
 
     def remember(self, failed: ContainerFailed) -> ContainerFailed:
         """Store and return `failed`, as the reply to later requests about the container."""

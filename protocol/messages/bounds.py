@@ -76,6 +76,8 @@ MAX_EXECUTOR_BYTES = 4 << 20
 """Data, arguments and environment of a custom executor: master and agent keep them for as long as it runs."""
 MAX_STATUS_CHARS = 10_000
 """The human-readable message in an executor's status update; the rest is cut off."""
+MAX_REASON_CHARS = 2_000
+"""The message in an agent's own status update; the rest is cut off. It can quote a task's files, such as an archive."""
 MAX_STATUS_BYTES = 4 << 20
 """The data for the framework in an executor's status update."""
 

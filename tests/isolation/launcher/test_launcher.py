@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import resource
+import signal
 import socket
 import subprocess
 import sys
@@ -233,6 +235,32 @@ def test_bad_launch_fails_that_launch(host: Host) -> None:
     link.say(k="launch", id="a.1", argv=[], env={}, cwd="/")
 
     assert link.hear()["k"] == "failed"
+
+
+def test_a_command_that_makes_the_launcher_its_tracer_is_killed_when_it_stops(host: Host, tmp_path: Path) -> None:
+    launcher = host.start()
+    link = host.link()
+    link.greet()
+    script = "import ctypes, signal; ctypes.CDLL(None).ptrace(0, 0, 0, 0); signal.raise_signal(signal.SIGWINCH)"
+
+    link.launch("a.1", sys.executable, "-c", script, cwd=tmp_path)
+
+    # Where the kernel forbids tracing, the signal is ignored.
+    assert link.hear_kind("exited")["code"] in (-signal.SIGKILL, 0) and launcher.poll() is None
+
+
+def test_inputs_leave_descriptors_for_other_launches(host: Host, tmp_path: Path) -> None:
+    launcher = host.start()
+    link = host.link()
+    link.greet()
+    resource.prlimit(launcher.pid, resource.RLIMIT_NOFILE, (40, 40))
+    for n in range(40):
+        link.say(k="launch", id=f"a.{n}", argv=["cat"], env={}, cwd=str(tmp_path), input=True)
+    answers = [link.hear() for _ in range(40)]
+    link.launch("b.1", "true", cwd=tmp_path)
+
+    assert answers[0]["k"] == "started" and "ulimit -n" in answers[-1]["text"]
+    assert link.hear_kind("exited")["code"] == 0
 
 
 def test_it_ends_when_idle_and_keeps_what_was_not_taken_over(host: Host, tmp_path: Path) -> None:

@@ -18,14 +18,15 @@ from mesos_actor.actors.agent_parts import tasks as agent_tasks
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.actors.master_parts import operators, term_metrics
+from mesos_actor.actors.master_parts import launches, operators, term_metrics
 from mesos_actor.actors.sharing import relay_budget, team_bounds
 from mesos_actor.protocol.ids import Address, AgentId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
 from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.operations import ChangeResources
-from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Subscribed, Teardown
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Offer, Status, Task
+from mesos_actor.protocol.messages.scheduler import Accept, Offers, Refused, Subscribe, Subscribed, Teardown, Update
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
@@ -313,3 +314,34 @@ def test_an_executor_that_is_being_preempted_gets_no_task_that_would_start_it_ag
 
     late = [(one.state, one.message) for one in reviver.statuses if one.task_id == "late"]
     assert late == [(TaskState.DROPPED, "The task's executor is being preempted")]
+
+
+def test_one_accept_repeats_only_so_much_of_the_frameworks_info(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Splitter(Actor):
+        def on_start(self, ctx: Context) -> None:
+            info = FrameworkInfo("x", roles=(Role("lab"),), labels={"long": "x" * 10_000})
+            ctx.send(sim.masters[0].address, Subscribe(info))
+
+        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+            if isinstance(message, Subscribed):
+                self.id = message.framework_id
+            elif isinstance(message, Offers) and not states:
+                tasks = (command_task(f"t{n}", ["sleep", "9"], Resources.of(cpus=0.1, mem=32)) for n in range(5))
+                ctx.send(sender, Accept(self.id, (message.offers[0].offer_id,), tuple(Launch((one,)) for one in tasks)))
+            elif isinstance(message, Update):
+                states[message.status.task_id] = message.status.state
+
+    monkeypatch.setattr(launches, "MAX_REPEATED_BYTES", 25_000)
+    sim, states = among_teams(1), dict[str, TaskState]()
+    sim.world.add_host("lab", principal="eve").spawn("splitter", Splitter).start()
+    sim.run(1)
+
+    assert Counter(states.values()) == {TaskState.RUNNING: 3, TaskState.DROPPED: 2}
+
+
+def test_an_agent_cuts_the_reason_of_a_failed_launch() -> None:
+    sim = cluster(agents=1, runs=lambda _: Run(fails="fetch", text="x" * 1_000_000))
+    one = submit(sim, 1, 1)
+    sim.until(lambda: bool(one.statuses))
+
+    assert len(one.statuses[0].message) == MAX_REASON_CHARS

@@ -74,13 +74,13 @@ def _kill_policy(grace_ms: int) -> Json:
     return {"grace_period": {"nanoseconds": min(max(0, grace_ms) * MILLISECOND_NS, INTEGERS["int64"][1])}}
 
 
-def _task_info(task: Task, executor: Executor, agent_id: Json) -> Json:
+def _task_info(task: Task, executor: Executor, described: Json, agent_id: Json) -> Json:
     found: Json = {
         "name": task.name,
         "task_id": {"value": task.task_id},
         "agent_id": agent_id,
         "resources": plain(task.resources, executor.role),
-        "executor": executor_info(executor),
+        "executor": described,
     }
     if task.kill_grace_ms != DEFAULT_KILL_GRACE_MS:
         found["kill_policy"] = _kill_policy(task.kill_grace_ms)
@@ -105,7 +105,8 @@ def events_of(message: Message, executor: Executor, agent_info: Json) -> list[Js
             }
             return [{"type": "SUBSCRIBED", "subscribed": subscribed}]
         case LaunchTasks():
-            tasks = (_task_info(task, executor, agent_info["id"]) for task in message.tasks)
+            described = executor_info(executor)  # once, because it can be large
+            tasks = (_task_info(task, executor, described, agent_info["id"]) for task in message.tasks)
             return [{"type": "LAUNCH", "launch": {"task": task}} for task in tasks]
         case KillExecutorTask():
             kill: Json = {"task_id": {"value": message.task_id}}

@@ -21,6 +21,8 @@ MAX_TASK_BYTES = 256 << 20
 MAX_UPDATE_BYTES = 128 << 20
 """A team's unacknowledged updates. At the limit, its executors must send theirs again later."""
 TOO_MUCH_RETAINED = f"The agent keeps {MAX_TASK_BYTES >> 20} MiB of your team's tasks; acknowledge their ends"
+OBJECT_BYTES = 64
+"""About the memory of a short string or a small structure, with the reference to it."""
 UPDATE_BYTES = 300
 """About the size of an update without data, message or labels."""
 RECOUNT_US = 100_000
@@ -56,7 +58,7 @@ class RetainedData:
             sum_bytes, counted_us = sum(map(size_of, self._runs_of(key[0]))), now_us
             sum_bytes += self._queued_bytes(key[0]) if isinstance(value, Task) else 0
         has_room = sum_bytes < limit_bytes
-        self._sums[key] = sum_bytes + (_size_bytes(value) if has_room else 0), counted_us
+        self._sums[key] = sum_bytes + (decoded_bytes(value) if has_room else 0), counted_us
         return has_room
 
     def _queued_bytes(self, team: str) -> int:
@@ -70,14 +72,24 @@ class RetainedData:
                 yield from framework.runs.values()
 
 
-def _size_bytes(value: Task | Status) -> int:
-    return len(msgspec.msgpack.encode(value))
+def decoded_bytes(value: Task | Status) -> int:
+    """Estimate the memory of a value. Many short strings take twenty times their encoded size."""
+    return len(msgspec.msgpack.encode(value)) + OBJECT_BYTES * _object_count(value)
+
+
+def _object_count(value: object) -> int:
+    if isinstance(value, msgspec.Struct):
+        fields = msgspec.structs.astuple(value)
+        return 1 + sum(_object_count(one) for one in fields if one and isinstance(one, msgspec.Struct | tuple | dict))
+    if isinstance(value, tuple):
+        return 1 + (len(value) if value and isinstance(value[0], str) else sum(map(_object_count, value)))
+    return 1 + 2 * len(value) if isinstance(value, dict) else 1
 
 
 def _task_bytes(run: TaskRun) -> int:
     if run.task.executor is None and not run.stream.terminal:
         return 0
-    run.size_bytes = run.size_bytes or _size_bytes(run.task)
+    run.size_bytes = run.size_bytes or decoded_bytes(run.task)
     return run.size_bytes
 
 

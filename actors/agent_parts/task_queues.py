@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections import deque
 
-import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts.launches import run_id
 from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.retained_data import decoded_bytes
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload, task_key
 from mesos_actor.actors.composition import timer
@@ -79,7 +79,7 @@ class TaskQueues:
         queue.tasks.append(record)
         self.waiting[framework_id, task.task_id] = queue
         if self._workload.access.enforced:
-            self._workload.queued_bytes[framework_id, task.task_id] = len(msgspec.msgpack.encode(task))
+            self._workload.queued_bytes[framework_id, task.task_id] = decoded_bytes(task)
 
     def _live_run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
         run = self._workload.run(framework_id, task_id)

@@ -271,7 +271,7 @@ class Workload:
         self.revocable = Resources()
         #: Runs with an active `max_completion_ms` timer, by run id.
         self.limited: dict[ContainerId, TaskRun] = {}
-        #: The encoded size of each queued task that waits; only of those that arrived under an access table.
+        #: The memory of each queued task that waits; only of those that arrived under an access table.
         self.queued_bytes: dict[tuple[FrameworkId, TaskId], int] = {}
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
         self.access: Access = _HostAccess(self._owner_of)

@@ -36,6 +36,8 @@ from mesos_actor.protocol.task_state import Reason, Source, TaskState
 MAX_REFUSE_MS = 365 * 24 * 3_600 * 1_000
 MAX_GROUPS = MAX_FEW - 1
 """Each group is one operation of an Accept, and the other tasks are one more."""
+MAX_ERROR_CHARS = 500
+"""An error's text can quote the call, and is sent for each of its tasks or operations."""
 
 
 class Speaker(Protocol):
@@ -98,7 +100,7 @@ class Calls:
         """Forward the valid tasks and operations, report the others as errors, and decline the unused resources."""
         ids = tuple(OfferId(one["value"]) for one in call.get("offer_ids", ()))
         filters = _filters(call)
-        unknown = [one for one in ids if one not in self.speaker.offers]
+        unknown = [OfferId(one[:MAX_NAME_CHARS]) for one in ids if one not in self.speaker.offers]
         offers = [offer for one in ids if (offer := self.speaker.offers.pop(one, None)) is not None]
         known = offers[0] if offers else None
         if known is not None and len(offers) > 1:
@@ -169,7 +171,7 @@ class Calls:
             TaskState.ERROR,
             Source.MASTER,
             reason,
-            text,
+            text[:MAX_ERROR_CHARS],
             AgentId(info["agent_id"]["value"]),
             timestamp_us=ctx.now_us,
         )
@@ -190,9 +192,10 @@ class Calls:
             known = Resources() if offer is None else offer.resources + offer.shared_volumes
             return operation_of(KINDS[kind], operation.get(kind.lower(), {}), known, operation_id)
         except InvalidInput as error:
-            ctx.log("operation_refused", framework=self.speaker.framework_id, kind=kind, text=str(error))
+            text = str(error)[:MAX_ERROR_CHARS]
+            ctx.log("operation_refused", framework=self.speaker.framework_id, kind=kind, text=text)
             if operation_id:
-                self.speaker.events(ctx, status_event(OperationStatus(operation_id, "ERROR", str(error))))
+                self.speaker.events(ctx, status_event(OperationStatus(operation_id, "ERROR", text)))
             return None
 
     def _decline(self, ctx: Context, call: Json) -> None:

@@ -150,3 +150,14 @@ def test_another_team_sees_neither_volumes_nor_operations() -> None:
     for principal, is_shown in (("alice", True), ("bob", False)):
         assert ("persistence" in str(read(client, "GET_AGENTS", principal))) is is_shown
         assert bool(read(client, "GET_OPERATIONS", principal)) is is_shown
+
+
+def test_an_error_that_is_repeated_for_each_item_quotes_little_of_the_call() -> None:
+    client, long = Client().subscribe(role="a"), {"value": "x" * 9_000}
+    executor = {"executor_id": {"value": "e"}, "framework_id": long}
+    group = {"executor": executor, "task_group": {"tasks": [task_info("t", client.offer, "true")]}}
+
+    client.accept(operation("RESERVE", "op"), {"type": "LAUNCH_GROUP", "launch_group": group}, offers=[long])
+
+    texts = client.all("UPDATE_OPERATION_STATUS", "message") + client.all("UPDATE", "message")
+    assert ["xxx" in text and len(text) <= 500 for text in texts] == [True, True]

@@ -58,8 +58,10 @@ class HttpAgent(Agent):
         for_clients = {
             **process.routes(READONLY),
             "/logging/toggle": Route(view.verbosity.toggle, READWRITE, of_master=False),
-            "/containers": Route(endpoints.containers, READONLY),
-            "/monitor/statistics": Route(functools.partial(endpoints.containers, with_status=False), READONLY),
+            "/containers": Route(endpoints.containers, READONLY, reads_body=False),
+            "/monitor/statistics": Route(
+                functools.partial(endpoints.containers, with_status=False), READONLY, reads_body=False
+            ),
             "/mesos.internal.FrameworkToExecutorMessage": Route(self._executor_api.on_driver_message, READWRITE),
         }
         self.routes = {path: _closed_to_executors(route) for path, route in for_clients.items()}
@@ -72,7 +74,7 @@ class HttpAgent(Agent):
         self.routes["/api/v1"] = Route(operator_api.on_request, READWRITE)
         self.routes["/state"] = Route(endpoints.state, READONLY)
         for do in (files.browse, files.read, files.download, files.debug):
-            self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False)
+            self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False, reads_body=False)
         self._streamed_routes = {path: route._replace(do=_refuse_stream) for path, route in self.routes.items()}
         self._streamed_routes["/api/v1"] = self.routes["/api/v1"]
         return self._executor_api, files, measurements, self._nested, self._native, self._reads

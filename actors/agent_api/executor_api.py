@@ -7,7 +7,8 @@ after the update is on disk, because pymesos never repeats an update. Source: Me
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.agent_api.executor_events import events_of, status_of
@@ -48,7 +49,8 @@ class Subscription:
     """The event stream of one executor. Events wait here while the executor is behind in reading."""
 
     MAX_WAITING_BYTES = 64 << 20
-    """Framework messages beyond this are dropped. Tasks are bounded by `max_tasks`."""
+    """Framework messages beyond this are dropped; among several teams, for all of a team's executors together.
+    Tasks are bounded by `max_tasks`."""
     MAX_WAITING = 200_000
     """With more events waiting the stream is ended, and the executor must subscribe again."""
 
@@ -60,6 +62,8 @@ class Subscription:
         self._agent_info = agent_info
         self._waiting: deque[Json] = deque()
         self._waiting_bytes = 0
+        self.sharers: Callable[[], Iterable[Subscription]] = lambda: (self,)
+        """The subscriptions that share MAX_WAITING_BYTES with this one, including itself."""
         self._unconfirmed_bytes = 0
 
     @property
@@ -70,7 +74,9 @@ class Subscription:
     def send(self, ctx: Context, message: Message) -> None:
         """Queue the events for a message of the agent."""
         if isinstance(message, ToExecutor):
-            if self.is_overrun or self._waiting_bytes > self.MAX_WAITING_BYTES:
+            must_wait = self._unconfirmed_bytes >= WINDOW_BYTES
+            waiting_bytes = sum(one._waiting_bytes for one in self.sharers()) if must_wait else 0
+            if self.is_overrun or waiting_bytes > self.MAX_WAITING_BYTES:
                 ctx.warn("executor_message_dropped", executor=message.executor_id, framework=message.framework_id)
                 return
             self._waiting_bytes += len(message.data)
@@ -165,6 +171,7 @@ class ExecutorApi:
         if not self._subscriptions:
             ctx.set_timer(HEARTBEAT_TIMER, HEARTBEAT_US)
         subscription = Subscription(request.exchange, media_type, executor, self._view.agent_info())
+        subscription.sharers = partial(self._sharers, subscription)
         self._subscriptions[request.exchange] = self._by_container[executor.container_id] = subscription
         ctx.send(HTTP, HttpResponse(request.exchange, 200, (("Content-Type", media_type),), more=True))
         if executor.stopping:
@@ -172,6 +179,13 @@ class ExecutorApi:
         else:
             executor.address, executor.channel = subscription.address, subscription.send
             self._executors.connect(ctx, executor, tasks, updates)
+
+    def _sharers(self, subscription: Subscription) -> list[Subscription]:
+        access = self._view.workload.access
+        if not access.has_rivals:
+            return [subscription]
+        teams = {one: access.home_of(EXECUTOR_PRINCIPAL + name) for name, one in self._by_container.items()}
+        return [one for one, team in teams.items() if team == teams.get(subscription)]
 
     def _close(self, ctx: Context, subscription: Subscription) -> None:
         ctx.send(HTTP, HttpChunks(subscription.exchange, last=True))

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_api.files import Files
 from mesos_actor.actors.agent_api.measurements import Measurements, container_status
@@ -80,6 +82,7 @@ class AgentOperatorApi:
             raise CallError(415, f"Expecting 'Content-Type' of {JSON} or {PROTOBUF} or {RECORDIO}")
         check_post(request)
         call = READERS[content_type]("agent.Call", request.body)
+        request = replace(request, body=b"")  # a call can wait for as long as a task runs
         kind, payload = call["type"], call.get(call["type"].lower(), {})
         if kind in self._nested.calls:
             self._nested.calls[kind](ctx, request, payload)

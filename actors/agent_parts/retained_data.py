@@ -98,7 +98,8 @@ def _update_bytes(run: TaskRun) -> int:
 
 
 def _status_bytes(status: Status) -> int:
-    return len(status.data) + len(status.message) + sum(len(key) + len(value) for key, value in status.labels)
+    labels_bytes = sum(3 * OBJECT_BYTES + len(key) + len(value) for key, value in status.labels)
+    return len(status.data) + len(status.message) + labels_bytes
 
 
 def smallest_team_first(updates: list[Update], teams: Mapping[FrameworkId, str]) -> list[Update]:

@@ -7,6 +7,8 @@ from contextlib import nullcontext
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.gateway_parts.answers import STATUS_TEXTS, answer, only_reading, refuse
 from mesos_actor.protocol.mesos.errors import CallError
@@ -28,6 +30,8 @@ class Route(NamedTuple):
     """Whether the route also matches with the prefix (`/master`, `/slave(1)`), and matches longer paths."""
     exact: bool = False
     """Whether longer paths are excluded from matching."""
+    reads_body: bool = True
+    """Otherwise the handler gets none, so that a waiting request holds little memory."""
 
 
 def find(routes: Mapping[str, Route], path: str, prefix: str) -> Route | None:
@@ -60,7 +64,7 @@ def dispatch(ctx: Context, routes: Mapping[str, Route], request: HttpRequest, pr
     else:
         try:
             with only_reading() if request.method == "GET" else nullcontext():
-                route.do(ctx, request)
+                route.do(ctx, request if route.reads_body else replace(request, body=b""))
         except CallError as error:
             refuse(ctx, request, error)
 

@@ -18,6 +18,8 @@ from mesos_actor.protocol.senders import Sender
 
 MAX_SUBSCRIPTIONS = 4_096
 """Limit on one principal's subscriptions, including those that the leader has not accepted yet."""
+MAX_SUBSCRIBED_BYTES = 32 << 20
+"""Limit on their SUBSCRIBE and latest UPDATE_FRAMEWORK calls together, which are kept decoded."""
 MAX_BACKLOG_BYTES = 20 << 20
 """Limit on one principal's unprocessed calls: the largest call fits, and the link's queue holds three times as much."""
 CALL_COST_BYTES = 1 << 10
@@ -36,23 +38,42 @@ class Admission:
         self.subscribers: dict[Address, Principal] = {}
         """The authenticated principal of each subscription's actor."""
         self._subscriptions: Counter[Principal] = Counter()
+        #: subscription -> the sizes of its SUBSCRIBE and its latest UPDATE_FRAMEWORK
+        self._sizes_bytes: dict[Address, tuple[int, int]] = {}
+        self._subscribed_bytes: Counter[Principal] = Counter()
         self._backlog_bytes: Counter[Principal] = Counter()
         #: The backlog at the time of the pending probe.
         self._probed_bytes: Counter[Principal] = Counter()
         self._probes = 0
         self._next_probe_us = 0
 
-    def subscribe(self, mailbox: Address, principal: Principal) -> None:
-        """Count a new subscription. Raises CallError (503) at the limit."""
+    def subscribe(self, mailbox: Address, request: HttpRequest) -> None:
+        """Count a new subscription. Raises CallError (503) at a limit."""
+        principal = request.principal
         if sum(self._subscriptions[one] for one in self._teammates(principal)) >= MAX_SUBSCRIPTIONS:
             raise CallError(503, f"Principal '{principal}' has {MAX_SUBSCRIPTIONS} subscriptions; close one first")
+        self._keep(principal, len(request.body))
         self._subscriptions[principal] += 1
-        self.subscribers[mailbox] = principal
+        self.subscribers[mailbox], self._sizes_bytes[mailbox] = principal, (len(request.body), 0)
+
+    def update(self, mailbox: Address, request: HttpRequest) -> None:
+        """Count an UPDATE_FRAMEWORK in place of the subscription's last. Raises CallError (503) at the limit."""
+        if mailbox in self.subscribers:
+            subscribe_bytes, update_bytes = self._sizes_bytes[mailbox]
+            self._keep(self.subscribers[mailbox], len(request.body) - update_bytes)
+            self._sizes_bytes[mailbox] = subscribe_bytes, len(request.body)
+
+    def _keep(self, principal: Principal, more_bytes: int) -> None:
+        if more_bytes + sum(self._subscribed_bytes[one] for one in self._teammates(principal)) > MAX_SUBSCRIBED_BYTES:
+            text = f"The subscriptions of principal '{principal}' would exceed {MAX_SUBSCRIBED_BYTES} bytes; close one"
+            raise CallError(503, text)
+        self._subscribed_bytes[principal] += more_bytes
 
     def release(self, mailbox: Address) -> None:
         """Stop counting a subscription."""
-        if mailbox in self.subscribers:
-            self._subscriptions[self.subscribers.pop(mailbox)] -= 1
+        if (principal := self.subscribers.pop(mailbox, None)) is not None:
+            self._subscriptions[principal] -= 1
+            self._subscribed_bytes[principal] -= sum(self._sizes_bytes.pop(mailbox))
 
     def charge(self, ctx: Context, request: HttpRequest) -> None:
         """Count a call that is about to be forwarded. Raises CallError (503) at the limit."""

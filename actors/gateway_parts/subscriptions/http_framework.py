@@ -231,6 +231,8 @@ class HttpFramework(Actor):
             if message.reason == "full" and self.leader:
                 self.tasks.refused.add(message.about)
                 ctx.set_timer("reconcile", RECONCILE_US)
+            elif message.reason == "full":
+                self.held.clear()  # the leader is there, so admission.py does not limit what would pile up here
 
     def on_link_lost(self, ctx: Context, node: Node) -> None:
         if node == node_of(self.search.current):

@@ -68,6 +68,8 @@ class NativeDrivers:
         check_call("scheduler.Call", call)
         self._admission.charge(ctx, request)
         if mailbox is not None:
+            if call["type"] == "UPDATE_FRAMEWORK":
+                self._admission.update(mailbox, request)
             ctx.send(mailbox, FrameworkCall(call))
         elif call["type"] == "SUBSCRIBE":
             self._subscribe(ctx, request, peer, call)
@@ -89,7 +91,7 @@ class NativeDrivers:
         call.setdefault("framework_id", info.get("id", {}))
         wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), driver=peer)
         name = f"{MAILBOX}{request.exchange}"
-        self._admission.subscribe(Address(f"/{name}"), request.principal)
+        self._admission.subscribe(Address(f"/{name}"), request)
         self._mailboxes[peer] = Address(f"/{name}")
         ctx.spawn(name, lambda: HttpFramework(wanted, self._masters))
 

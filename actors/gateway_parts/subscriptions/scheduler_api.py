@@ -85,6 +85,8 @@ class SchedulerApi:
         updates = call["type"] == "UPDATE_FRAMEWORK"
         if updates and (problem := update_error(known.fixed, known.principal, framework_id, call["update_framework"])):
             raise CallError(400, problem)
+        if updates:
+            self._admission.update(known.mailbox, request)
         answer(ctx, request, 200 if updates else 202, "")
         ctx.send(known.mailbox, FrameworkCall(call))
 
@@ -109,7 +111,7 @@ class SchedulerApi:
         wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), stream_id, is_known)
         name = f"{MAILBOX}{request.exchange}"
         self._admission.charge(ctx, request)
-        self._admission.subscribe(Address(f"/{name}"), request.principal)
+        self._admission.subscribe(Address(f"/{name}"), request)
         self._mailboxes[request.exchange] = Address(f"/{name}")
         ctx.spawn(name, lambda: HttpFramework(wanted, self._masters))
 

@@ -21,15 +21,16 @@ from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
 from mesos_actor.actors.framework import command_task
 from mesos_actor.actors.schedulers.specs import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
-from mesos_actor.protocol.ids import Address, ExecutorId, OperationId, Principal, TaskId
+from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Principal, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
 from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, RLimit, Task, Uri
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, RLimit, Status, Task, Uri
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import Source, TaskState
 from mesos_actor.testing import SimCluster
 from tests.actors.agent_api.http_scene import Owner
 from tests.actors.agent_parts.test_tenants import SERVICE
@@ -182,3 +183,13 @@ def test_the_estimate_of_a_tasks_memory_is_at_least_half_of_the_truth(field: str
     tracemalloc.stop()
 
     assert true_bytes / 2 < retained_data.decoded_bytes(task) < 3 * true_bytes
+
+
+def test_empty_labels_count_in_the_size_of_updates() -> None:
+    def update(framework_id: str, **fields: Any) -> Update:
+        return Update(FrameworkId(framework_id), Status(TaskId("t"), TaskState.RUNNING, Source.EXECUTOR, **fields))
+
+    labelled, plain = update("lab", labels=(("", ""),) * 100), update("ads", data=bytes(1_000))
+    teams = {FrameworkId(name): name for name in ("lab", "ads")}
+
+    assert retained_data.smallest_team_first([labelled, plain], teams) == [plain, labelled]

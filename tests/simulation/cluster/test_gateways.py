@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -194,3 +195,29 @@ def test_only_owners_and_operators_see_an_executors_command(asked: str) -> None:
     client.wait(1)
 
     assert [b"private" in one.body + b"".join(one.records) for one in answers] == [True, False, True]
+
+
+def test_the_calls_that_subscriptions_keep_are_limited_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(admission, "MAX_SUBSCRIBED_BYTES", 2_500)
+    client = Client().subscribe(webui_url="x" * 1_000)
+
+    def update(size: int) -> int:
+        info = client.info | {"webui_url": "x" * size}
+        return int(client.call("UPDATE_FRAMEWORK", framework_info=info).seen[0]["status"])
+
+    assert [update(900), update(900), update(1_500)] == [200, 200, 503]
+    assert client.disconnect().subscribe(webui_url="x" * 2_000, id=None).seen[0]["status"] == 200
+
+
+def test_calls_do_not_pile_up_while_the_leader_has_no_room_for_a_frameworks_new_info(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    started = create_autospec(HttpFramework.on_start, side_effect=HttpFramework.on_start)
+    monkeypatch.setattr(HttpFramework, "on_start", started)
+    client = Client(cluster(1, master={"max_registry_bytes_per_principal": 2_000})).subscribe()
+    client.call("UPDATE_FRAMEWORK", framework_info=client.info | {"webui_url": "x" * 3_000})
+    actor = started.call_args.args[0]
+
+    client.call("MESSAGE", agent_id={"value": "a"}, executor_id={"value": "e"}, data="AAAA").wait(10)
+
+    assert not actor.leader and not actor.held

@@ -175,13 +175,14 @@ class ClusterProcesses:
     def end(self) -> list[int]:
         """SIGKILL the cluster's processes until none is left. Returns the pids still alive at the timeout."""
         deadline = time.monotonic() + END_LIMIT_S
-        while pids := self.living():
+        pids = self.living()
+        while pids and time.monotonic() <= deadline:
             for pid in pids:
                 self._kill(pid)
-            if time.monotonic() > deadline:
-                return pids
             time.sleep(LOOK_AGAIN_S)
-        return []
+            # A scan misses a child that is forked during it, or whose environment `execve` is replacing.
+            pids = self.living() or self.living()
+        return pids
 
     def _kill(self, pid: int) -> None:
         """Kill through a pidfd, so that pid reuse between the check and the signal is harmless."""

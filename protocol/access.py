@@ -21,7 +21,7 @@ from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
 from mesos_actor.protocol.ownership import TRUSTED, may_act_for
-from mesos_actor.protocol.validation.team_limits import MAX_TASK_LABELS, team_limits_error
+from mesos_actor.protocol.validation.team_limits import among_teams_error, team_limits_error
 
 RIGHTS = {
     "view": "see the frameworks, tasks, labels and usage of all roles",
@@ -238,9 +238,7 @@ class Access:
         problem = self.roles_error(owner, (role,)) or self.user_error(owner, user)
         if problem or not self.enforced or self.has(owner, "all"):
             return problem
-        problem = team_limits_error(task, pids_limit)
-        if self.has_rivals and len(task.labels) > MAX_TASK_LABELS:
-            problem = f"it has {len(task.labels)} labels; among several teams, use at most {MAX_TASK_LABELS}"
+        problem = (among_teams_error(task) if self.has_rivals else None) or team_limits_error(task, pids_limit)
         return problem and f"Principal '{owner}' needs the right 'all' for this task: {problem}"
 
     def user_error(self, principal: str, user: str) -> str | None:

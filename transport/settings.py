@@ -58,6 +58,8 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_unread_bytes: int = 32 << 20
     """Outgoing bytes queued for all blocked connections of one client key. Above it, the connections with the most
     unread data are closed."""
+    max_unsent_bytes: int = 256 << 20
+    """The same for the large frames that ZeroMQ has taken for them (unsent_frames.py)."""
     max_dialled: int = 1_000
     """Outbound links. A further link is not opened: its messages are dropped and counted, and its loss is reported."""
     max_connections: int = 50_000

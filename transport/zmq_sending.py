@@ -23,6 +23,7 @@ from mesos_actor.transport.link import EpochMint
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.transport import Deliver, LinkLost
+from mesos_actor.transport.unsent_frames import MIN_TRACKED_BYTES
 from mesos_actor.transport.zap import Authenticator, Report
 from mesos_actor.transport.zmq_links import Connection, Connections, Link, empty_frame, is_dialable, is_node
 from mesos_actor.transport.zmq_sockets import MORE, NO_WAIT, Context, Dialled, Listener, is_readable
@@ -248,6 +249,7 @@ class SendingHalf(ABC):
         if link.route is not None:
             self._refuse(link.route, reason)
         self._blocked.pop(link, None)
+        self._unsent.forget(link)
         self.counters["dropped.link-lost"] += link.queued_messages
         link.batches.clear()
         link.ready_frame = link.path = None
@@ -287,7 +289,10 @@ class SendingHalf(ABC):
         path = link.path
         while path is not None and (frame := link.next_frame(link.name or self.node)) is not None:
             try:
-                self._send_to(path, frame)
+                if len(frame) >= MIN_TRACKED_BYTES and isinstance(path, Connection) and path.is_client:
+                    self._send_tracked(link, path, frame)
+                else:
+                    self._send_to(path, frame)
             except zmq.Again:
                 self._blocked[link] = None
                 self._retry_later()
@@ -304,7 +309,13 @@ class SendingHalf(ABC):
                 counters["messages_sent"] += count
                 link.used_us = self._clock.monotonic_us()
 
-    def _send_to(self, path: Dialled | Connection, frame: bytes) -> None:
+    def _send_tracked(self, link: Link, path: Connection, data: bytes) -> None:
+        frame = zmq.Frame(data, track=True, copy=False)
+        self._send_to(path, frame)
+        assert frame.tracker is not None
+        self._unsent.add(link, frame.tracker, len(data))
+
+    def _send_to(self, path: Dialled | Connection, frame: bytes | zmq.Frame) -> None:
         if isinstance(path, Dialled):
             path.socket.send(frame, NO_WAIT)
             if is_readable(path.socket):
@@ -317,6 +328,8 @@ class SendingHalf(ABC):
             self._router_used = True
 
     def _look_after_sending(self) -> None:
+        if self._unsent.is_due:
+            self._cut_off_who_does_not_read(self._unsent.count(), self._settings.max_unsent_bytes)
         if self._router_used and self._listener is not None:
             self._router_used = False
             if is_readable(self._listener.socket):
@@ -336,22 +349,23 @@ class SendingHalf(ABC):
         now_us = self._clock.monotonic_us()
         if self._blocked and now_us - self._unread_counted_us > UNREAD_EVERY_US:
             self._unread_counted_us = now_us
-            self._cut_off_who_does_not_read()
+            queued_bytes = {link: link.queued_bytes for link in self._blocked}
+            self._cut_off_who_does_not_read(queued_bytes, self._settings.max_unread_bytes)
         self._look_after_sending()
 
-    def _cut_off_who_does_not_read(self) -> None:
+    def _cut_off_who_does_not_read(self, sizes_bytes: Mapping[Link, int], max_bytes: int) -> None:
         """Disconnect clients that do not read their replies, so that their many connections cannot fill our memory."""
         unread: dict[str, list[Link]] = {}
-        for link in self._blocked:
+        for link in sizes_bytes:
             if link.route is not None and link.route.is_client:
                 unread.setdefault(link.account, []).append(link)
         for account, links in unread.items():
-            waiting_bytes = sum(link.queued_bytes for link in links)
-            for link in sorted(links, key=lambda one: one.queued_bytes, reverse=True):
-                if waiting_bytes <= self._settings.max_unread_bytes:
+            waiting_bytes = sum(sizes_bytes[link] for link in links)
+            for link in sorted(links, key=sizes_bytes.__getitem__, reverse=True):
+                if waiting_bytes <= max_bytes:
                     break
-                waiting_bytes -= link.queued_bytes
-                self._count("cut_off", node=link.node, account=account, unread_bytes=link.queued_bytes)
+                waiting_bytes -= sizes_bytes[link]
+                self._count("cut_off", node=link.node, account=account, unread_bytes=sizes_bytes[link])
                 self._lose(link, DOES_NOT_READ)
 
     # -- local delivery and reporting ----------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import functools
 import re
+from collections import deque
 
 from msgspec.structs import replace
 
@@ -28,7 +29,7 @@ from mesos_actor.protocol.mesos.codec import read_protobuf, write_protobuf
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ContainerExited
-from mesos_actor.protocol.messages.executors import ExecutorUpdate
+from mesos_actor.protocol.messages.executors import ExecutorUpdate, LaunchTasks
 from mesos_actor.protocol.messages.http import ClosePeer, HttpRequest, PeerGone, PeerMessage
 from mesos_actor.protocol.messages.records import ExecutorRecord
 from mesos_actor.protocol.messages.scheduler import FromExecutor
@@ -42,6 +43,9 @@ PEER = re.compile(r"(executor[\w()-]{0,100})@[\w.:\[\]-]{1,255}:([0-9]{1,5})", r
 RECONNECT_TIMER = "reconnect-executor:"
 RECONNECT_US = 500_000
 """Pause before each attempt to reconnect. Attempts end with the executor's registration timeout."""
+SLICE_TIMER = "driver-slice"
+SLICE_BYTES, SLICE_GAP_US = 48 << 10, 1_000
+"""How much is encoded in one turn (about 10 ms), and the time between two turns."""
 CONNECTED = Address("/libprocess:driver")
 """The `address` of a connected executor, whose messages go through its `channel`."""
 
@@ -54,6 +58,10 @@ class NativeExecutors:
         self._executors = executors
         self._api = api
         self._peers: dict[ContainerId, str] = {}
+        #: driver -> the kinds and bodies of its unsent messages; in the order of their turns
+        self._waiting: dict[str, deque[tuple[str, Json]]] = {}
+        #: the time of the latest turn, and the bytes that were encoded in it
+        self._sent = 0, 0
 
     def recover(self, ctx: Context) -> None:
         """Schedule a reconnection with the driver of each recovered executor."""
@@ -110,6 +118,8 @@ class NativeExecutors:
         agent, framework_id = self._view.agent_info(), executor.framework_id
         framework = {"framework_id": {"value": framework_id}}
         ids = framework | {"agent_id": agent["id"]}
+        hosted = self._view.workload.frameworks
+        info = framework_info(framework_id, hosted[framework_id].info) if isinstance(message, LaunchTasks) else {}
         for event in events_of(message, executor, agent):
             payload = event.get(event["type"].lower(), {})
             match event["type"]:
@@ -119,7 +129,6 @@ class NativeExecutors:
                 case "SUBSCRIBED":
                     self._post(ctx, peer, "ExecutorReregistered", {"agent_id": agent["id"], "agent_info": agent})
                 case "LAUNCH":
-                    info = framework_info(framework_id, self._view.workload.frameworks[framework_id].info)
                     # Drivers before Mesos 0.24 require `pid`, and ignore its value.
                     self._post(ctx, peer, "RunTask", payload | framework | {"framework": info, "pid": ""})
                 case "KILL":
@@ -135,12 +144,40 @@ class NativeExecutors:
                     ctx.warn("event_not_for_native_driver", type=other, executor=executor.info.executor_id)
 
     def _post(self, ctx: Context, peer: str, kind: str, body: Json) -> None:
+        """Send a message now, or in a later turn if the driver has had a slice. Each task repeats its executor's and
+        its framework's info, so encoding all at once could stop the agent."""
+        if peer in self._waiting:
+            self._waiting[peer].append((kind, body))
+            return
+        sent_bytes = self._sent[1] if self._sent[0] == ctx.now_us else 0
+        self._sent = ctx.now_us, sent_bytes + self._encode(ctx, peer, kind, body)
+        if kind == "RunTask" and self._sent[1] >= SLICE_BYTES:
+            self._waiting[peer] = deque()
+            if len(self._waiting) == 1:
+                ctx.set_timer(SLICE_TIMER, SLICE_GAP_US)
+
+    def _encode(self, ctx: Context, peer: str, kind: str, body: Json) -> int:
         name, sender = f"mesos.internal.{kind}Message", f"slave(1)@{self._view.settings.http_endpoint}"
-        ctx.send(LIBPROCESS, PeerMessage(peer, sender, name, write_protobuf(name, body)))
+        data = write_protobuf(name, body)
+        ctx.send(LIBPROCESS, PeerMessage(peer, sender, name, data))
+        return len(data)
+
+    @timer(SLICE_TIMER)
+    def on_slice_timer(self, ctx: Context, _rest: str) -> None:
+        """Send a slice of the messages of the driver that has waited longest."""
+        if self._waiting:
+            waiting, size_bytes = self._waiting.pop(peer := next(iter(self._waiting))), 0
+            while waiting and size_bytes < SLICE_BYTES:
+                size_bytes += self._encode(ctx, peer, *waiting.popleft())
+            if waiting:
+                self._waiting[peer] = waiting
+        if self._waiting:
+            ctx.set_timer(SLICE_TIMER, SLICE_GAP_US)
 
     @handles(PeerGone, sender=Sender.PORT)
     def on_peer_gone(self, ctx: Context, _sender: Address, gone: PeerGone) -> None:
         """Disconnect the executor whose driver cannot be reached, and schedule a reconnection."""
+        self._waiting.pop(gone.peer, None)
         for container_id in [one for one, peer in self._peers.items() if peer == gone.peer]:
             executor = self._view.workload.containers.get(container_id)
             if isinstance(executor, Executor) and executor.address == CONNECTED:
@@ -162,7 +199,8 @@ class NativeExecutors:
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
         """Close the connection to the container's driver, if it has one."""
         if exited.container_id in self._peers:
-            ctx.send(LIBPROCESS, ClosePeer(self._peers.pop(exited.container_id)))
+            self._waiting.pop(peer := self._peers.pop(exited.container_id), None)
+            ctx.send(LIBPROCESS, ClosePeer(peer))
 
 
 def _peer_of(request: HttpRequest) -> str:

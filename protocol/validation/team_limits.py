@@ -26,6 +26,8 @@ MEM_PER_TERMINAL_BYTES: Final = MIN_MEM_BYTES
 PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
 """About the processor time that the agent needs for one probe, outside the task's limits. A command's supervisor is a
 Python process."""
+MAX_EXECUTOR_STRINGS = 2_000
+"""The arguments, variables and URIs of a custom executor among several teams. Its agent encodes them for each task."""
 MAX_TASK_LABELS: Final = 100
 """Each label adds to the time of a request for an agent's state, also after its task has ended."""
 MAX_IO_WEIGHT: Final = 100
@@ -111,3 +113,15 @@ def _excess(field: str, value: int | None, most: int | None, unit: str = "") -> 
 
 def _shown(value: int, unit: str = "") -> str:
     return "unlimited" if value == UNLIMITED else f"{value}{unit}"
+
+
+def among_teams_error(task: Task) -> str | None:
+    """Why the task exceeds a limit that applies only among several teams, or None."""
+    if len(task.labels) > MAX_TASK_LABELS:
+        return f"it has {len(task.labels)} labels; among several teams, use at most {MAX_TASK_LABELS}"
+    command = None if task.executor is None else task.executor.command
+    count = 0 if command is None else len(command.argv) + len(command.env) + len(command.uris)
+    if count > MAX_EXECUTOR_STRINGS:
+        most = f"among several teams, use at most {MAX_EXECUTOR_STRINGS}"
+        return f"its executor has {count} arguments, variables and URIs; {most}"
+    return None

@@ -264,11 +264,19 @@ def test_who_says_all_that_it_can_at_once_is_not_cut_off() -> None:
     assert most <= settings.max_waiting_bytes
 
 
-def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
-    tight = msgspec.structs.replace(QUICK, high_water_frames=2, max_unread_bytes=4 << 20)
+@pytest.mark.parametrize(
+    "limits",
+    [{"max_unread_bytes": 4 << 20, "high_water_frames": 2}, {"max_unsent_bytes": 4 << 20}],
+    ids=["in our queue", "in ZeroMQ's"],
+)
+def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(
+    world: ZmqWorld, keys: Keys, bob: Keys, limits: dict[str, int]
+) -> None:
+    tight = msgspec.structs.replace(QUICK, **limits)
     master, reader = world.listening(keys, settings=tight), world.end(bob, settings=tight)
     connected(world, reader, master)
-    no_pings = msgspec.structs.replace(tight, heartbeat_interval_ms=0)  # the outcome must not depend on their timing
+    # The outcome must not depend on the timing of pings.
+    no_pings = msgspec.structs.replace(tight, high_water_frames=2, heartbeat_interval_ms=0)
     silent = [world.end(bob, settings=no_pings) for _ in range(2)]
     for client in silent:
         connected(world, client, master)

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.gateway_parts.conversion.translation import Json
 from mesos_actor.protocol.ids import Address, OperationId, Principal
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.clients import Leader, WhoLeads
@@ -18,8 +19,8 @@ from mesos_actor.protocol.senders import Sender
 
 MAX_SUBSCRIPTIONS = 4_096
 """Limit on one principal's subscriptions, including those that the leader has not accepted yet."""
-MAX_SUBSCRIBED_BYTES = 32 << 20
-"""Limit on their SUBSCRIBE and latest UPDATE_FRAMEWORK calls together, which are kept decoded."""
+MAX_SUBSCRIBED_BYTES, VALUE_BYTES = 32 << 20, 100
+"""Limit on their SUBSCRIBE and latest UPDATE_FRAMEWORK calls together, and what each decoded value counts in it."""
 MAX_BACKLOG_BYTES = 20 << 20
 """Limit on one principal's unprocessed calls: the largest call fits, and the link's queue holds three times as much."""
 CALL_COST_BYTES = 1 << 10
@@ -47,21 +48,22 @@ class Admission:
         self._probes = 0
         self._next_probe_us = 0
 
-    def subscribe(self, mailbox: Address, request: HttpRequest) -> None:
+    def subscribe(self, mailbox: Address, request: HttpRequest, call: Json) -> None:
         """Count a new subscription. Raises CallError (503) at a limit."""
         principal = request.principal
         if sum(self._subscriptions[one] for one in self._teammates(principal)) >= MAX_SUBSCRIPTIONS:
             raise CallError(503, f"Principal '{principal}' has {MAX_SUBSCRIPTIONS} subscriptions; close one first")
-        self._keep(principal, len(request.body))
+        self._keep(principal, size_bytes := len(request.body) + VALUE_BYTES * _value_count(call))
         self._subscriptions[principal] += 1
-        self.subscribers[mailbox], self._sizes_bytes[mailbox] = principal, (len(request.body), 0)
+        self.subscribers[mailbox], self._sizes_bytes[mailbox] = principal, (size_bytes, 0)
 
-    def update(self, mailbox: Address, request: HttpRequest) -> None:
+    def update(self, mailbox: Address, request: HttpRequest, call: Json) -> None:
         """Count an UPDATE_FRAMEWORK in place of the subscription's last. Raises CallError (503) at the limit."""
         if mailbox in self.subscribers:
             subscribe_bytes, update_bytes = self._sizes_bytes[mailbox]
-            self._keep(self.subscribers[mailbox], len(request.body) - update_bytes)
-            self._sizes_bytes[mailbox] = subscribe_bytes, len(request.body)
+            size_bytes = len(request.body) + VALUE_BYTES * _value_count(call)
+            self._keep(self.subscribers[mailbox], size_bytes - update_bytes)
+            self._sizes_bytes[mailbox] = subscribe_bytes, size_bytes
 
     def _keep(self, principal: Principal, more_bytes: int) -> None:
         if more_bytes + sum(self._subscribed_bytes[one] for one in self._teammates(principal)) > MAX_SUBSCRIBED_BYTES:
@@ -96,3 +98,9 @@ class Admission:
             self._backlog_bytes -= self._probed_bytes
             self._probed_bytes.clear()
             self._next_probe_us = 0
+
+
+def _value_count(value: object) -> int:
+    if isinstance(value, dict):
+        return 1 + sum(map(_value_count, value.values()))
+    return 1 + sum(map(_value_count, value)) if isinstance(value, list) else 1

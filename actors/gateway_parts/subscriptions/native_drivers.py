@@ -69,7 +69,7 @@ class NativeDrivers:
         self._admission.charge(ctx, request)
         if mailbox is not None:
             if call["type"] == "UPDATE_FRAMEWORK":
-                self._admission.update(mailbox, request)
+                self._admission.update(mailbox, request, call)
             ctx.send(mailbox, FrameworkCall(call))
         elif call["type"] == "SUBSCRIBE":
             self._subscribe(ctx, request, peer, call)
@@ -91,7 +91,7 @@ class NativeDrivers:
         call.setdefault("framework_id", info.get("id", {}))
         wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), driver=peer)
         name = f"{MAILBOX}{request.exchange}"
-        self._admission.subscribe(Address(f"/{name}"), request)
+        self._admission.subscribe(Address(f"/{name}"), request, call)
         self._mailboxes[peer] = Address(f"/{name}")
         ctx.spawn(name, lambda: HttpFramework(wanted, self._masters))
 

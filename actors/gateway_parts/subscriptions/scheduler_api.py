@@ -86,7 +86,7 @@ class SchedulerApi:
         if updates and (problem := update_error(known.fixed, known.principal, framework_id, call["update_framework"])):
             raise CallError(400, problem)
         if updates:
-            self._admission.update(known.mailbox, request)
+            self._admission.update(known.mailbox, request, call)
         answer(ctx, request, 200 if updates else 202, "")
         ctx.send(known.mailbox, FrameworkCall(call))
 
@@ -111,7 +111,7 @@ class SchedulerApi:
         wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), stream_id, is_known)
         name = f"{MAILBOX}{request.exchange}"
         self._admission.charge(ctx, request)
-        self._admission.subscribe(Address(f"/{name}"), request)
+        self._admission.subscribe(Address(f"/{name}"), request, call)
         self._mailboxes[request.exchange] = Address(f"/{name}")
         ctx.spawn(name, lambda: HttpFramework(wanted, self._masters))
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.agent_api import native_executors
 from mesos_actor.actors.agent_api.native_executors import NativeExecutors
 from mesos_actor.protocol.mesos.codec import write_protobuf
 from mesos_actor.protocol.task_state import TaskState
@@ -58,3 +59,21 @@ def test_a_restarted_agent_must_ask_its_drivers_to_reconnect(monkeypatch: pytest
     scene.sim.run(10)
 
     assert scene.owner.statuses[-1].state is (TaskState.GONE if is_planted else TaskState.FINISHED)
+
+
+def test_many_tasks_reach_a_driver_in_order_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(native_executors, "SLICE_BYTES", 1)
+    scene = Scene(*(on_executor(name, "e") for name in "tuv"))
+    times_s = list[float]()
+
+    def timed(kind: str, body: dict[str, Any]) -> bytes:
+        times_s.append(scene.sim.now_s)
+        return write_protobuf(kind, body)
+
+    monkeypatch.setattr(native_executors, "write_protobuf", timed)
+    post(scene, "RegisterExecutor")
+    post(scene, "FrameworkToExecutor", "alice", agent_id={"value": "a"}, data=b"down")
+    scene.sim.run(0.1)
+
+    assert received(scene) == ["ExecutorRegistered", "RunTask", "RunTask", "RunTask", "FrameworkToExecutor"]
+    assert len(set(times_s[1:4])) == 3

@@ -30,7 +30,7 @@ def meter() -> TeamMeter:
     gateway = MasterGateway(GatewaySettings(masters=(Address("tcp://m:1/master"),), hostname="m"))
     rules = AccessRule("@lab", (EVE, MALLORY), roles=(Role("lab"),)), AccessRule(ANN, roles=(Role("ads"),))
     gateway.feed.mirror.access.load(AccessTable(rules, enforced=True))
-    gateway.admission.subscribe(FRAMEWORK, EVE)
+    gateway.admission.subscribe(FRAMEWORK, HttpRequest(1, "POST", "/api/v1/scheduler", principal=EVE), {})
     return meter_of(gateway)
 
 

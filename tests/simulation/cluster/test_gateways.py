@@ -198,15 +198,15 @@ def test_only_owners_and_operators_see_an_executors_command(asked: str) -> None:
 
 
 def test_the_calls_that_subscriptions_keep_are_limited_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admission, "MAX_SUBSCRIBED_BYTES", 2_500)
-    client = Client().subscribe(webui_url="x" * 1_000)
+    monkeypatch.setattr(admission, "MAX_SUBSCRIBED_BYTES", 25_000)
+    client = Client().subscribe(webui_url="x" * 10_000)
 
-    def update(size: int) -> int:
-        info = client.info | {"webui_url": "x" * size}
+    def update(size: int, **more: object) -> int:
+        info = client.info | {"webui_url": "x" * size} | more
         return int(client.call("UPDATE_FRAMEWORK", framework_info=info).seen[0]["status"])
 
-    assert [update(900), update(900), update(1_500)] == [200, 200, 503]
-    assert client.disconnect().subscribe(webui_url="x" * 2_000, id=None).seen[0]["status"] == 200
+    assert [update(9_000), update(9_000), update(15_000), update(1, capabilities=[{}] * 200)] == [200, 200, 503, 503]
+    assert client.disconnect().subscribe(webui_url="x" * 20_000, id=None).seen[0]["status"] == 200
 
 
 def test_calls_do_not_pile_up_while_the_leader_has_no_room_for_a_frameworks_new_info(

@@ -20,16 +20,17 @@ from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts import launches, operators, term_metrics
 from mesos_actor.actors.sharing import relay_budget, team_bounds
-from mesos_actor.protocol.ids import Address, AgentId, OperationId, Role, TaskId
+from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
 from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.scheduler import Accept, Offers, Refused, Subscribe, Subscribed, Teardown, Update
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status, Task
+from mesos_actor.protocol.messages.values import Command, Demand, FrameworkInfo, Launch, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.validation.team_limits import MAX_EXECUTOR_STRINGS
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
@@ -345,3 +346,13 @@ def test_an_agent_cuts_the_reason_of_a_failed_launch() -> None:
     sim.until(lambda: bool(one.statuses))
 
     assert len(one.statuses[0].message) == MAX_REASON_CHARS
+
+
+@pytest.mark.parametrize("count", [MAX_EXECUTOR_STRINGS, MAX_EXECUTOR_STRINGS + 1])
+def test_among_teams_an_executor_has_a_limited_number_of_arguments(count: int) -> None:
+    executor = replace(worker("w"), command=Command(("w",) * count), resources=Resources.of(cpus=0.1, mem=32))
+    info, task = FrameworkInfo("x", principal=Principal("eve")), executor_task("t", executor, Resources.of(mem=1))
+
+    problem = among_teams(1).leader.cluster.access.launch_error(info, "lab", task)
+
+    assert problem is None if count == MAX_EXECUTOR_STRINGS else "2001 arguments" in str(problem)

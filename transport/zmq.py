@@ -31,7 +31,6 @@ from mesos_actor.transport.security import Keys
 from mesos_actor.transport.settings import LISTENER_INTERVALS, TransportSettings
 from mesos_actor.transport.stalls import Stalls
 from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.unsent_frames import UnsentFrames
 from mesos_actor.transport.zap import Authenticator, Report
 from mesos_actor.transport.zmq_links import Connection, Connections, empty_frame, is_dialable
 from mesos_actor.transport.zmq_receiving import ReceivingHalf
@@ -86,7 +85,6 @@ class ZmqTransport(ReceivingHalf):
         self._intake = Intake()
         self._turns, self._paused, self._stalls = self._intake.turns, self._intake.paused, Stalls()
         self._single_until_us = {}
-        self._unsent = UnsentFrames()
         self._untold, self._told_until_us = {}, {}
         self._waiting = lambda: 0
         self._sweep_timer: asyncio.TimerHandle | None = None

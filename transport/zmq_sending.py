@@ -23,7 +23,7 @@ from mesos_actor.transport.link import EpochMint
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.unsent_frames import MIN_TRACKED_BYTES
+from mesos_actor.transport.unsent_frames import MIN_TRACKED_BYTES, UnsentFrames
 from mesos_actor.transport.zap import Authenticator, Report
 from mesos_actor.transport.zmq_links import Connection, Connections, Link, empty_frame, is_dialable, is_node
 from mesos_actor.transport.zmq_sockets import MORE, NO_WAIT, Context, Dialled, Listener, is_readable
@@ -82,6 +82,7 @@ class SendingHalf(ABC):
         self._retry: asyncio.TimerHandle | None = None
         self._router_used = False
         self._unread_counted_us = 0
+        self._unsent = UnsentFrames()
         self._closed = False
         self._listener: Listener | None = None
         self._context: Context = zmq.Context()

@@ -266,7 +266,7 @@ def test_who_says_all_that_it_can_at_once_is_not_cut_off() -> None:
 
 @pytest.mark.parametrize(
     "limits",
-    [{"max_unread_bytes": 4 << 20, "high_water_frames": 2}, {"max_unsent_bytes": 4 << 20}],
+    [{"max_unread_bytes": 4 << 20, "high_water_frames": 2}, {"max_unsent_bytes": 16 << 20}],
     ids=["in our queue", "in ZeroMQ's"],
 )
 def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(
@@ -284,7 +284,7 @@ def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(
         assert dialled is not None
         world.loop.remove_reader(dialled._descriptor)
     answer = FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), b"x" * 1_000_000)
-    for count in range(1, 31):
+    for count in range(1, 51):
         for found in master.delivered:
             master.send(found.sender, answer)
         world.run_until(lambda count=count: len(reader.delivered) == count)  # type: ignore[misc]

@@ -39,7 +39,7 @@ class UnsentFrames:
         self._frames.pop(link, None)
 
     def count(self) -> dict[Link, int]:
-        """Return the unwritten bytes of each link that has any. pyzmq's thread reports a written frame a little late."""
+        """Return the unwritten bytes of each link that has any. pyzmq reports a written frame a little late."""
         self._uncounted_bytes = 0
         for link, frames in list(self._frames.items()):
             while frames and frames[0][0].done:

@@ -121,8 +121,8 @@ class MovableService(ServiceState):
             return super().note(status, now_us)
         if is_over(status):
             self._forget(old)
-        elif status.state is TaskState.RUNNING and status.healthy is False:
-            old.running_since_us = 0
+        elif status.state is TaskState.RUNNING and (status.healthy is False or not old.running_since_us):
+            old.running_since_us = 0 if status.healthy is False else now_us  # ready again before it was killed
             self._keep(self.copies[old.index])
         return True
 

@@ -47,7 +47,9 @@ class NoCopyEndedTooSoon(ClusterInvariant):
             if state is TaskState.RUNNING and message.status.healthy is False:
                 self._unready.add((message.framework_id, task_id))
             elif state is TaskState.RUNNING:
-                self._unready.discard((message.framework_id, task_id))
+                service = self._service_on(event.host)
+                if service is None or task_id not in service.state.leaving:  # else its kill waits only for the disk
+                    self._unready.discard((message.framework_id, task_id))
                 ran.setdefault(int(generation), True)
             elif state in TERMINAL and int(generation) in ran:
                 ran[int(generation)] = False
@@ -58,10 +60,14 @@ class NoCopyEndedTooSoon(ClusterInvariant):
         if self._broken:
             self.fail(self._broken)
 
+    def _service_on(self, host: str) -> Service | None:
+        mine = next((one.framework for one in self.sim.frameworks if one.name == host), None)
+        return mine if isinstance(mine, Service) else None
+
     def _told(self, host: str, message: Message) -> None:
         """Check a framework's request to kill a task."""
-        mine = next((one for one in self.sim.frameworks if one.name == host), None)
-        if not isinstance(message, Kill) or mine is None or not isinstance(mine.framework, Service):
+        service = self._service_on(host)
+        if not isinstance(message, Kill) or service is None:
             return
         key = (message.framework_id, message.task_id)
         if key in self._judged or key in self._away:
@@ -69,7 +75,7 @@ class NoCopyEndedTooSoon(ClusterInvariant):
         self._judged.add(key)
         if key in self._unready:
             return
-        state = mine.framework.state
+        state = service.state
         copy, _, generation = message.task_id.rpartition(".")
         index = int(copy.rpartition(".")[2])
         if state.removing or index >= state.spec.instances or state.spec.update.order != START_FIRST:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.agent_api.executor_events import events_of, status_of
@@ -54,7 +53,15 @@ class Subscription:
     MAX_WAITING = 200_000
     """With more events waiting the stream is ended, and the executor must subscribe again."""
 
-    def __init__(self, exchange: int, media_type: str, executor: Executor, agent_info: Json) -> None:
+    def __init__(
+        self,
+        exchange: int,
+        media_type: str,
+        executor: Executor,
+        agent_info: Json,
+        sharers: Callable[[Subscription], list[Subscription]],
+    ) -> None:
+        """`sharers` returns the subscriptions that share MAX_WAITING_BYTES with the given one, including itself."""
         self.exchange = exchange
         self.executor = executor
         self.address = Address(f"/http:{exchange}")
@@ -62,8 +69,7 @@ class Subscription:
         self._agent_info = agent_info
         self._waiting: deque[Json] = deque()
         self._waiting_bytes = 0
-        self.sharers: Callable[[], Iterable[Subscription]] = lambda: (self,)
-        """The subscriptions that share MAX_WAITING_BYTES with this one, including itself."""
+        self._sharers = sharers
         self._unconfirmed_bytes = 0
 
     @property
@@ -75,7 +81,7 @@ class Subscription:
         """Queue the events for a message of the agent."""
         if isinstance(message, ToExecutor):
             must_wait = self._unconfirmed_bytes >= WINDOW_BYTES
-            waiting_bytes = sum(one._waiting_bytes for one in self.sharers()) if must_wait else 0
+            waiting_bytes = sum(one._waiting_bytes for one in self._sharers(self)) if must_wait else 0
             if self.is_overrun or waiting_bytes > self.MAX_WAITING_BYTES:
                 ctx.warn("executor_message_dropped", executor=message.executor_id, framework=message.framework_id)
                 return
@@ -170,8 +176,7 @@ class ExecutorApi:
             self._close(ctx, replaced)
         if not self._subscriptions:
             ctx.set_timer(HEARTBEAT_TIMER, HEARTBEAT_US)
-        subscription = Subscription(request.exchange, media_type, executor, self._view.agent_info())
-        subscription.sharers = partial(self._sharers, subscription)
+        subscription = Subscription(request.exchange, media_type, executor, self._view.agent_info(), self._sharers)
         self._subscriptions[request.exchange] = self._by_container[executor.container_id] = subscription
         ctx.send(HTTP, HttpResponse(request.exchange, 200, (("Content-Type", media_type),), more=True))
         if executor.stopping:

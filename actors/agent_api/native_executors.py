@@ -23,6 +23,7 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.actors.gateway_parts.answers import WrongMethod, answer
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
 from mesos_actor.actors.gateway_parts.operator_messages import framework_info
+from mesos_actor.actors.gateway_parts.sliced_reads import GAP_US, SLICE_COST
 from mesos_actor.actors.gateway_parts.subscriptions.voices import LIBPROCESS, MAX_PORT
 from mesos_actor.protocol.ids import Address, ContainerId, TaskId
 from mesos_actor.protocol.mesos.codec import read_protobuf, write_protobuf
@@ -44,8 +45,8 @@ RECONNECT_TIMER = "reconnect-executor:"
 RECONNECT_US = 500_000
 """Pause before each attempt to reconnect. Attempts end with the executor's registration timeout."""
 SLICE_TIMER = "driver-slice"
-SLICE_BYTES, SLICE_GAP_US = 48 << 10, 1_000
-"""How much is encoded in one turn (about 10 ms), and the time between two turns."""
+SLICE_BYTES = SLICE_COST
+"""How much is encoded in one turn. The unit of cost is one byte of protobuf."""
 CONNECTED = Address("/libprocess:driver")
 """The `address` of a connected executor, whose messages go through its `channel`."""
 
@@ -154,7 +155,7 @@ class NativeExecutors:
         if kind == "RunTask" and self._sent[1] >= SLICE_BYTES:
             self._waiting[peer] = deque()
             if len(self._waiting) == 1:
-                ctx.set_timer(SLICE_TIMER, SLICE_GAP_US)
+                ctx.set_timer(SLICE_TIMER, GAP_US)
 
     def _encode(self, ctx: Context, peer: str, kind: str, body: Json) -> int:
         name, sender = f"mesos.internal.{kind}Message", f"slave(1)@{self._view.settings.http_endpoint}"
@@ -172,7 +173,7 @@ class NativeExecutors:
             if waiting:
                 self._waiting[peer] = waiting
         if self._waiting:
-            ctx.set_timer(SLICE_TIMER, SLICE_GAP_US)
+            ctx.set_timer(SLICE_TIMER, GAP_US)
 
     @handles(PeerGone, sender=Sender.PORT)
     def on_peer_gone(self, ctx: Context, _sender: Address, gone: PeerGone) -> None:

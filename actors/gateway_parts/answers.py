@@ -27,8 +27,8 @@ class Defect(CallError):
 
 @contextmanager
 def only_reading() -> Iterator[None]:
-    """Raises Defect for any other error than CallError. For code that changes no state, so that the process can go on:
-    its exit would disconnect every client."""
+    """Raises Defect for any other error than CallError. For code that changes nothing but the record of its own
+    request, so that the process can go on: its exit would disconnect every client."""
     try:
         yield
     except CallError:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, cast
 
@@ -90,7 +91,7 @@ class InputTurns:
                 del self._waiting[account]
 
 
-class PacedInput(asyncio.BufferedProtocol):
+class PacedInput(asyncio.BufferedProtocol, ABC):
     """A connection whose input goes to `parse` as `turns` allows. The subclass sets `transport`."""
 
     def __init__(self, turns: InputTurns) -> None:
@@ -101,9 +102,9 @@ class PacedInput(asyncio.BufferedProtocol):
         self._is_new = True
         self._read_since_ns = 0
 
+    @abstractmethod
     def parse(self, data: bytearray) -> None:
         """Handle the next slice. `unparsed` has what follows it."""
-        raise NotImplementedError
 
     def hold(self, reason: str) -> None:
         """Read nothing until `reason`, and every other one, is released."""

@@ -256,10 +256,11 @@ def test_inputs_leave_descriptors_for_other_launches(host: Host, tmp_path: Path)
     resource.prlimit(launcher.pid, resource.RLIMIT_NOFILE, (40, 40))
     for n in range(40):
         link.say(k="launch", id=f"a.{n}", argv=["cat"], env={}, cwd=str(tmp_path), input=True)
-    answers = [link.hear() for _ in range(40)]
+    answers = {one["id"]: one for one in (link.hear() for _ in range(40))}  # a failure can overtake a delayed start
     link.launch("b.1", "true", cwd=tmp_path)
 
-    assert answers[0]["k"] == "started" and "ulimit -n" in answers[-1]["text"]
+    refusals = [one["text"] for one in answers.values() if one["k"] != "started"]
+    assert answers["a.0"]["k"] == "started" and refusals and all("ulimit -n" in text for text in refusals)
     assert link.hear_kind("exited")["code"] == 0
 
 

@@ -12,12 +12,12 @@ import msgspec
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.framework_parts.message_sizes import MAX_ORDER_BYTES
 from mesos_actor.actors.leader_search import LeaderSearch
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import Address, AgentId, Node, Term, node_of
 from mesos_actor.protocol.location import known
+from mesos_actor.protocol.message_sizes import MAX_ORDER_BYTES
 from mesos_actor.protocol.messages.agents import (
     Ping,
     Pong,

@@ -20,11 +20,11 @@ from mesos_actor.actors.commands.results import JobLocation, JobResult, JobState
 from mesos_actor.actors.commands.runs import Attempt, JobRun
 from mesos_actor.actors.commands.waits import WAITS, Waits
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S, Framework
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from mesos_actor.actors.schedulers.batch_state import MAX_LOSSES, is_lost
 from mesos_actor.actors.schedulers.durations import duration_ms
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import FrameworkId, Role, TaskId, host_of
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.scheduler import OperationResult

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.actors.framework_parts.message_sizes import MAX_ACCEPT_BYTES, encoded
 from mesos_actor.actors.framework_parts.requests import Requests
 from mesos_actor.actors.framework_parts.tracked_tasks import TrackedTasks
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, OfferId
+from mesos_actor.protocol.message_sizes import MAX_ACCEPT_BYTES, encoded
 from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
 from mesos_actor.protocol.messages.hosts import AnswerInverseOffer, InverseOffer, InverseOffers
 from mesos_actor.protocol.messages.operations import AcknowledgeOperation, OperationUpdate

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.framework_parts.instructions import RecentInstructions
 from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.actors.framework_parts.message_sizes import encoded
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
+from mesos_actor.protocol.message_sizes import encoded
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.containers import FileData, ReadFile, WriteFile
 from mesos_actor.protocol.messages.exec_sessions import ExecResult, SignalContainer

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.actors.framework_parts.message_sizes import encoded
 from mesos_actor.protocol.backoff import Repeats
 from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.message_sizes import encoded
 from mesos_actor.protocol.messages.scheduler import RequestDemand, Revive, Suppress
 from mesos_actor.protocol.messages.values import Demand
 

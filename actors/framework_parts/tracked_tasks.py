@@ -8,13 +8,13 @@ from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.framework import KnownTask
 from mesos_actor.actors.framework_parts.gangs import Gangs
 from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.actors.framework_parts.message_sizes import encoded
 from mesos_actor.actors.framework_parts.reconciliation import ReconcileRun
 from mesos_actor.actors.framework_parts.requests import Requests
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
 from mesos_actor.protocol.backoff import Repeats
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
+from mesos_actor.protocol.message_sizes import encoded
 from mesos_actor.protocol.messages.scheduler import Acknowledge, Kill, Reconcile, Update
 from mesos_actor.protocol.messages.values import Launch, Status, Task
 from mesos_actor.protocol.senders import Sender

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.framework_parts.message_sizes import encoded
 from mesos_actor.actors.gateway_parts.answers import answer
 from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
 from mesos_actor.protocol.access import ORDER_RIGHTS
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.mesos.errors import CallError
+from mesos_actor.protocol.message_sizes import encoded
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import OnBehalf
 from mesos_actor.protocol.messages.http import HttpRequest

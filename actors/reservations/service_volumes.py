@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES
 from mesos_actor.actors.reservations import plans
 from mesos_actor.actors.reservations.volume_table import VolumeTable
 from mesos_actor.actors.schedulers.service_copies import Copy
@@ -22,6 +21,7 @@ from mesos_actor.actors.schedulers.service_version import Version
 from mesos_actor.actors.schedulers.sidecars import launches
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.operations import BEING_MEASURED
 from mesos_actor.protocol.messages.scheduler import OperationResult

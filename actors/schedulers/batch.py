@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Sequence
 
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S, Framework
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, task_bytes
 from mesos_actor.actors.schedulers.batch_state import BatchState
 from mesos_actor.actors.schedulers.constraints import with_constraints
 from mesos_actor.actors.schedulers.sidecars import launches
@@ -15,6 +14,7 @@ from mesos_actor.actors.schedulers.specs import BatchSpec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, TaskId, is_sidecar
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Offer, Status, Task

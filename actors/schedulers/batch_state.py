@@ -14,12 +14,12 @@ from typing import TypeVar
 
 import msgspec
 
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from mesos_actor.actors.schedulers.batch_order import DECODER, END, FAILURE, OVER, BatchOrder, Group, Kept
 from mesos_actor.actors.schedulers.sites import Sites, has_zone
 from mesos_actor.actors.schedulers.specs import BatchSpec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.ownership import EVICTORS
 from mesos_actor.protocol.resources.bundle import Resources

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES
 from mesos_actor.actors.schedulers.service_copies import (
     Copy,
     ServiceCopies,
@@ -27,6 +26,7 @@ from mesos_actor.actors.schedulers.service_version import Version
 from mesos_actor.actors.schedulers.specs import STOP_FIRST, ServiceSpec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState

@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.actors.framework_parts.message_sizes import task_bytes
 from mesos_actor.actors.schedulers.batch_state import INDEX
 from mesos_actor.actors.schedulers.constraints import first_unmet
 from mesos_actor.actors.schedulers.placement import fill
@@ -15,6 +14,7 @@ from mesos_actor.actors.schedulers.sidecars import MAX_GROUPS_PER_VERSION
 from mesos_actor.actors.schedulers.specs import ServiceSpec
 from mesos_actor.actors.schedulers.task_shape import duration_ms
 from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.message_sizes import task_bytes
 from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
 from mesos_actor.protocol.messages.values import Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources

@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from mesos_actor.actors.lane.frames import MAX_WINDOW_CALLS, Reply
 from mesos_actor.apps.callables.content import CallContent
 from mesos_actor.apps.callables.leases import Leases
@@ -42,6 +41,7 @@ from mesos_actor.apps.callables.wire import (
 )
 from mesos_actor.apps.callables.workers import Workers
 from mesos_actor.protocol.ids import AgentId, ExecutorId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.hosts import InverseOffer

@@ -15,12 +15,12 @@ from typing import Any, Self, cast
 import msgspec
 
 from mesos_actor.actors.commands.scheduler import CommandScheduler
-from mesos_actor.actors.framework_parts.message_sizes import MAX_TASKS_BYTES, encoded, task_bytes
 from mesos_actor.actors.schedulers.specs import TaskSpec
 from mesos_actor.apps.commands.job import Job, Listener, OnOutput
 from mesos_actor.apps.commands.scheduler_thread import SchedulerThread
 from mesos_actor.protocol.errors import InvalidInput, LocalError
 from mesos_actor.protocol.ids import FrameworkId, TaskId, plain_name
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, encoded, task_bytes
 from mesos_actor.protocol.messages.scheduler import Accept
 from mesos_actor.protocol.messages.values import Launch, Task
 from mesos_actor.runtime.credentials import Masters, credentials

@@ -9,9 +9,9 @@ from typing import Any, cast
 import pytest
 
 from mesos_actor.actors.framework import Framework, command_task
-from mesos_actor.actors.framework_parts.message_sizes import MAX_ACCEPT_BYTES, MAX_ORDER_BYTES
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import AgentId, ExecutorId
+from mesos_actor.protocol.message_sizes import MAX_ACCEPT_BYTES, MAX_ORDER_BYTES
 from mesos_actor.protocol.messages.scheduler import Accept, Reconcile, Refused, ToExecutor
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.transport.codec import MAX_MESSAGE_BYTES

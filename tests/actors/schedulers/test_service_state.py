@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.framework_parts.message_sizes import task_bytes
 from mesos_actor.actors.schedulers import service_state
 from mesos_actor.actors.schedulers.service_copies import HARMLESS_US
 from mesos_actor.actors.schedulers.service_state import ServiceState
 from mesos_actor.actors.schedulers.specs import ServiceSpec, service_spec
 from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
+from mesos_actor.protocol.message_sizes import task_bytes
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState

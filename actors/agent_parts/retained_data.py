@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
-import msgspec
-
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Status, Task
@@ -21,8 +20,6 @@ MAX_TASK_BYTES = 256 << 20
 MAX_UPDATE_BYTES = 128 << 20
 """A team's unacknowledged updates. At the limit, its executors must send theirs again later."""
 TOO_MUCH_RETAINED = f"The agent keeps {MAX_TASK_BYTES >> 20} MiB of your team's tasks; acknowledge their ends"
-OBJECT_BYTES = 64
-"""About the memory of a short string or a small structure, with the reference to it."""
 UPDATE_BYTES = 300
 """About the size of an update without data, message or labels."""
 RECOUNT_US = 100_000
@@ -72,20 +69,6 @@ class RetainedData:
                 yield from framework.runs.values()
 
 
-def decoded_bytes(value: Task | Status) -> int:
-    """Estimate the memory of a value. Many short strings take twenty times their encoded size."""
-    return len(msgspec.msgpack.encode(value)) + OBJECT_BYTES * _object_count(value)
-
-
-def _object_count(value: object) -> int:
-    if isinstance(value, msgspec.Struct):
-        fields = msgspec.structs.astuple(value)
-        return 1 + sum(_object_count(one) for one in fields if one and isinstance(one, msgspec.Struct | tuple | dict))
-    if isinstance(value, tuple):
-        return 1 + (len(value) if value and isinstance(value[0], str) else sum(map(_object_count, value)))
-    return 1 + 2 * len(value) if isinstance(value, dict) else 1
-
-
 def _task_bytes(run: TaskRun) -> int:
     if run.task.executor is None and not run.stream.terminal:
         return 0
@@ -98,8 +81,7 @@ def _update_bytes(run: TaskRun) -> int:
 
 
 def _status_bytes(status: Status) -> int:
-    labels_bytes = sum(3 * OBJECT_BYTES + len(key) + len(value) for key, value in status.labels)
-    return len(status.data) + len(status.message) + labels_bytes
+    return len(status.data) + len(status.message) + (decoded_bytes(status.labels) if status.labels else 0)
 
 
 def smallest_team_first(updates: list[Update], teams: Mapping[FrameworkId, str]) -> list[Update]:

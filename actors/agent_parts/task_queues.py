@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts.launches import run_id
 from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.retained_data import decoded_bytes
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload, task_key
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.conditions import Conditions
+from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
 from mesos_actor.protocol.messages.agents import KillTask, RunTasks
 from mesos_actor.protocol.messages.records import TaskRecord

@@ -96,7 +96,7 @@ class TaskRun:
         self.overdue = False
         #: Its shutdown delay must pass before the first signal.
         self.owes_delay = task.shutdown_delay_ms > 0
-        #: The encoded size of `task`; 0 until retained_data.py needs it.
+        #: The decoded size of `task`; 0 until retained_data.py needs it.
         self.size_bytes = 0
 
     @property

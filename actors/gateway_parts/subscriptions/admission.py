@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
+from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import Address, OperationId, Principal
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.clients import Leader, WhoLeads
@@ -19,8 +20,8 @@ from mesos_actor.protocol.senders import Sender
 
 MAX_SUBSCRIPTIONS = 4_096
 """Limit on one principal's subscriptions, including those that the leader has not accepted yet."""
-MAX_SUBSCRIBED_BYTES, VALUE_BYTES = 32 << 20, 100
-"""Limit on their SUBSCRIBE and latest UPDATE_FRAMEWORK calls together, and what each decoded value counts in it."""
+MAX_SUBSCRIBED_BYTES = 32 << 20
+"""Limit on the memory of their SUBSCRIBE and latest UPDATE_FRAMEWORK calls together."""
 MAX_BACKLOG_BYTES = 20 << 20
 """Limit on one principal's unprocessed calls: the largest call fits, and the link's queue holds three times as much."""
 CALL_COST_BYTES = 1 << 10
@@ -53,15 +54,15 @@ class Admission:
         principal = request.principal
         if sum(self._subscriptions[one] for one in self._teammates(principal)) >= MAX_SUBSCRIPTIONS:
             raise CallError(503, f"Principal '{principal}' has {MAX_SUBSCRIPTIONS} subscriptions; close one first")
-        self._keep(principal, size_bytes := len(request.body) + VALUE_BYTES * _value_count(call))
+        self._keep(principal, size_bytes := decoded_bytes(call))
         self._subscriptions[principal] += 1
         self.subscribers[mailbox], self._sizes_bytes[mailbox] = principal, (size_bytes, 0)
 
-    def update(self, mailbox: Address, request: HttpRequest, call: Json) -> None:
+    def update(self, mailbox: Address, call: Json) -> None:
         """Count an UPDATE_FRAMEWORK in place of the subscription's last. Raises CallError (503) at the limit."""
         if mailbox in self.subscribers:
             subscribe_bytes, update_bytes = self._sizes_bytes[mailbox]
-            size_bytes = len(request.body) + VALUE_BYTES * _value_count(call)
+            size_bytes = decoded_bytes(call)
             self._keep(self.subscribers[mailbox], size_bytes - update_bytes)
             self._sizes_bytes[mailbox] = subscribe_bytes, size_bytes
 
@@ -98,9 +99,3 @@ class Admission:
             self._backlog_bytes -= self._probed_bytes
             self._probed_bytes.clear()
             self._next_probe_us = 0
-
-
-def _value_count(value: object) -> int:
-    if isinstance(value, dict):
-        return 1 + sum(map(_value_count, value.values()))
-    return 1 + sum(map(_value_count, value)) if isinstance(value, list) else 1

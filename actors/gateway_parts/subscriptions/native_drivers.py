@@ -69,7 +69,7 @@ class NativeDrivers:
         self._admission.charge(ctx, request)
         if mailbox is not None:
             if call["type"] == "UPDATE_FRAMEWORK":
-                self._admission.update(mailbox, request, call)
+                self._admission.update(mailbox, call)
             ctx.send(mailbox, FrameworkCall(call))
         elif call["type"] == "SUBSCRIBE":
             self._subscribe(ctx, request, peer, call)

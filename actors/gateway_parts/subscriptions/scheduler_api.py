@@ -86,7 +86,7 @@ class SchedulerApi:
         if updates and (problem := update_error(known.fixed, known.principal, framework_id, call["update_framework"])):
             raise CallError(400, problem)
         if updates:
-            self._admission.update(known.mailbox, request, call)
+            self._admission.update(known.mailbox, call)
         answer(ctx, request, 200 if updates else 202, "")
         ctx.send(known.mailbox, FrameworkCall(call))
 

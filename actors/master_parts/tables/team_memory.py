@@ -15,20 +15,17 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Protocol
 
-from msgspec.msgpack import encode
-
 from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.task_history import Change, brief
 from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import FrameworkId, Principal
-from mesos_actor.protocol.messages.values import ExecutorInfo, Status, Task, TaskSummary
+from mesos_actor.protocol.messages.values import Status, Task, TaskSummary
 
-ENTRY_BYTES, OBJECT_BYTES = 1_000, 150
-"""The memory of a table entry without its texts, and of a label, variable or change of state."""
-DISCOVERY_FACTOR = 20
-"""The memory of decoded discovery fields for each encoded byte. They can consist of very small objects."""
+ENTRY_BYTES, ROW_BYTES = 1_000, 150
+"""The memory of a table entry and of a change of state, without their texts."""
 SMALL_UPDATE_BYTES = 1_000
 """An update up to this size always passes if it is its task's only one, so that a team at its limit can end tasks."""
 DECLINE_BYTES = 1_000
@@ -179,7 +176,7 @@ class TeamMemory:
                 size_bytes += sum(_task_bytes(one) for one in task.queue if framework.tasks.get(one.task_id) is not one)
         for agent in self._tables.agents_of(framework):
             size_bytes += sum(
-                _executor_bytes(one.info) for one in agent.executors.get(framework.framework_id, {}).values()
+                decoded_bytes(one.info) for one in agent.executors.get(framework.framework_id, {}).values()
             )
         return size_bytes
 
@@ -190,16 +187,15 @@ def _launch_sizes(framework: FrameworkEntry, agent: AgentEntry, tasks: Sequence[
     for task in tasks:
         is_new = task.executor is not None and task.executor_id not in known
         known.add(task.executor_id)
-        yield _described_bytes(task) + (_executor_bytes(task.executor) if is_new and task.executor else 0)
+        yield _described_bytes(task) + (decoded_bytes(task.executor) if is_new and task.executor else 0)
 
 
 def _described_bytes(task: Task | TaskEntry) -> int:
     summary: Task | TaskSummary = task.summary if isinstance(task, TaskEntry) else task
-    size_bytes = ENTRY_BYTES + len(task.task_id) + len(task.executor_id) + len(summary.name)
-    if summary.labels or summary.mounts:
-        objects = len(summary.labels) + len(summary.mounts)
-        size_bytes += len(encode((summary.labels, summary.mounts))) + OBJECT_BYTES * objects
-    return size_bytes + (0 if summary.discovery is None else DISCOVERY_FACTOR * len(encode(summary.discovery)))
+    size_bytes = ENTRY_BYTES + len(task.task_id) + len(task.executor_id)
+    if summary.labels or summary.mounts or summary.discovery:
+        return size_bytes + decoded_bytes(TaskSummary.of(summary) if isinstance(summary, Task) else summary)
+    return size_bytes + len(summary.name)
 
 
 def _task_bytes(task: TaskEntry) -> int:
@@ -208,21 +204,16 @@ def _task_bytes(task: TaskEntry) -> int:
 
 def _change_bytes(change: Change) -> int:
     text = change[3]
-    return OBJECT_BYTES + len(text) * (1 if text.isascii() else 4)  # Python stores all characters as wide as the widest
-
-
-def _executor_bytes(info: ExecutorInfo) -> int:
-    objects = len(info.labels) + len(info.command.argv) + len(info.command.env) + len(info.command.uris)
-    return ENTRY_BYTES + len(encode(info)) + OBJECT_BYTES * objects
+    return ROW_BYTES + len(text) * (1 if text.isascii() else 4)  # Python stores all characters as wide as the widest
 
 
 def _update_bytes(status: Status) -> int:
-    labels_bytes = len(encode(status.labels)) + OBJECT_BYTES * len(status.labels) if status.labels else 0
-    return 3 * OBJECT_BYTES + len(status.data) + len(status.message) + labels_bytes
+    labels_bytes = decoded_bytes(status.labels) if status.labels else 0
+    return 3 * ROW_BYTES + len(status.data) + len(status.message) + labels_bytes
 
 
 def _bytes(refusal: tuple[int, str, str, str]) -> int:
-    return 2 * OBJECT_BYTES + len(refusal[2]) + len(refusal[3])
+    return 2 * ROW_BYTES + len(refusal[2]) + len(refusal[3])
 
 
 def _past_bytes(framework: FrameworkEntry) -> int:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import tracemalloc
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any
 from unittest.mock import Mock, patch
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -21,13 +19,13 @@ from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
 from mesos_actor.actors.framework import command_task
 from mesos_actor.actors.schedulers.specs import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
-from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Principal, TaskId
+from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
 from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, RLimit, Status, Task, Uri
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Status
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState
@@ -164,25 +162,6 @@ def test_after_a_registration_the_team_with_fewer_pending_updates_goes_first(sen
 
     lab, ads = (owner.framework_id for owner in owners)
     assert [update.framework_id for update in sent(send, Update)][:4] == [ads, lab, lab, lab]
-
-
-@pytest.mark.parametrize("field", ["argv", "env", "uris", "rlimits"])
-def test_the_estimate_of_a_tasks_memory_is_at_least_half_of_the_truth(field: str) -> None:
-    names = [f"{n:x}" for n in range(256, 2_256)]
-    values = {
-        "argv": tuple(names),
-        "env": dict.fromkeys(names, "ab"),
-        "uris": tuple(map(Uri, names)),
-        "rlimits": tuple(RLimit(name, 1, 1) for name in names),
-    }
-    command = replace(Command(("true",)), **{field: values[field]})
-    data = msgspec.msgpack.encode(Task(TaskId("t"), SMALL, executor=ExecutorInfo(ExecutorId("e"), command)))
-    decoder = msgspec.msgpack.Decoder(Task)
-    tracemalloc.start()
-    task, (true_bytes, _) = decoder.decode(data), tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-
-    assert true_bytes / 2 < retained_data.decoded_bytes(task) < 3 * true_bytes
 
 
 def test_empty_labels_count_in_the_size_of_updates() -> None:

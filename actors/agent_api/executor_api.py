@@ -6,10 +6,12 @@ after the update is on disk, because pymesos never repeats an update. Source: Me
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Iterable
+from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.agent_api.event_backlog import EventBacklog
 from mesos_actor.actors.agent_api.executor_events import events_of, status_of
 from mesos_actor.actors.agent_api.view import AgentView
 from mesos_actor.actors.agent_parts.executors import Executors
@@ -47,55 +49,31 @@ NOT_IDENTIFIED = "The request has no executor's token, and its connection belong
 class Subscription:
     """The event stream of one executor. Events wait here while the executor is behind in reading."""
 
-    MAX_WAITING_BYTES = 64 << 20
-    """Framework messages beyond this are dropped; among several teams, for all of a team's executors together.
-    Tasks are bounded by `max_tasks`."""
-    MAX_WAITING = 200_000
-    """With more events waiting the stream is ended, and the executor must subscribe again."""
-
     def __init__(
-        self,
-        exchange: int,
-        media_type: str,
-        executor: Executor,
-        agent_info: Json,
-        sharers: Callable[[Subscription], list[Subscription]],
+        self, exchange: int, media_type: str, executor: Executor, agent_info: Json, backlog: EventBacklog[Json]
     ) -> None:
-        """`sharers` returns the subscriptions that share MAX_WAITING_BYTES with the given one, including itself."""
         self.exchange = exchange
         self.executor = executor
         self.address = Address(f"/http:{exchange}")
         self._is_json = media_type == JSON
         self._agent_info = agent_info
-        self._waiting: deque[Json] = deque()
-        self._waiting_bytes = 0
-        self._sharers = sharers
+        self.backlog = backlog
         self._unconfirmed_bytes = 0
-
-    @property
-    def is_overrun(self) -> bool:
-        """Whether the executor keeps calling without reading its events."""
-        return len(self._waiting) > self.MAX_WAITING
 
     def send(self, ctx: Context, message: Message) -> None:
         """Queue the events for a message of the agent."""
-        if isinstance(message, ToExecutor):
-            must_wait = self._unconfirmed_bytes >= WINDOW_BYTES
-            waiting_bytes = sum(one._waiting_bytes for one in self._sharers(self)) if must_wait else 0
-            if self.is_overrun or waiting_bytes > self.MAX_WAITING_BYTES:
-                ctx.warn("executor_message_dropped", executor=message.executor_id, framework=message.framework_id)
-                return
-            self._waiting_bytes += len(message.data)
-        self.write(ctx, events_of(message, self.executor, self._agent_info))
+        if isinstance(message, ToExecutor) and self._unconfirmed_bytes >= WINDOW_BYTES and self.backlog.is_full:
+            ctx.warn("executor_message_dropped", executor=message.executor_id, framework=message.framework_id)
+        else:
+            self.write(ctx, events_of(message, self.executor, self._agent_info))
 
     def write(self, ctx: Context, events: Iterable[Json]) -> None:
         """Queue `events`, and write queued events until WINDOW_BYTES are unconfirmed."""
-        self._waiting += events
+        for event in events:
+            self.backlog.add(event, len(event.get("message", {}).get("data", b"")))
         chunks = []
-        while self._waiting and self._unconfirmed_bytes < WINDOW_BYTES:
-            event = self._waiting.popleft()
-            self._waiting_bytes -= len(event.get("message", {}).get("data", b""))
-            chunks.append(records("executor.Event", event, self._is_json))
+        while self.backlog and self._unconfirmed_bytes < WINDOW_BYTES:
+            chunks.append(records("executor.Event", self.backlog.take(), self._is_json))
             self._unconfirmed_bytes += len(chunks[-1])
         if chunks:
             ctx.send(HTTP, HttpChunks(self.exchange, tuple(chunks)))
@@ -116,6 +94,7 @@ class ExecutorApi:
         self._executors = executors
         self._subscriptions: dict[int, Subscription] = {}
         self._by_container: dict[ContainerId, Subscription] = {}
+        self._waiting_bytes: Counter[str] = Counter()
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
         """Carry out one call. Raises CallError."""
@@ -143,7 +122,7 @@ class ExecutorApi:
         elif call["type"] != "HEARTBEAT":
             raise CallError(501, STATUS_TEXTS[501])
         answer(ctx, request, 202)
-        if subscription.is_overrun:
+        if subscription.backlog.is_overrun:
             self._close(ctx, subscription)
 
     def check_identified(self, request: HttpRequest) -> None:
@@ -176,7 +155,8 @@ class ExecutorApi:
             self._close(ctx, replaced)
         if not self._subscriptions:
             ctx.set_timer(HEARTBEAT_TIMER, HEARTBEAT_US)
-        subscription = Subscription(request.exchange, media_type, executor, self._view.agent_info(), self._sharers)
+        backlog = self.new_backlog(executor)
+        subscription = Subscription(request.exchange, media_type, executor, self._view.agent_info(), backlog)
         self._subscriptions[request.exchange] = self._by_container[executor.container_id] = subscription
         ctx.send(HTTP, HttpResponse(request.exchange, 200, (("Content-Type", media_type),), more=True))
         if executor.stopping:
@@ -185,12 +165,10 @@ class ExecutorApi:
             executor.address, executor.channel = subscription.address, subscription.send
             self._executors.connect(ctx, executor, tasks, updates)
 
-    def _sharers(self, subscription: Subscription) -> list[Subscription]:
-        access = self._view.workload.access
-        if not access.has_rivals:
-            return [subscription]
-        teams = {one: access.home_of(EXECUTOR_PRINCIPAL + name) for name, one in self._by_container.items()}
-        return [one for one, team in teams.items() if team == teams.get(subscription)]
+    def new_backlog(self, executor: Executor) -> EventBacklog[Any]:
+        """Return an empty backlog. Among several teams, it shares its bound with those of the executor's team."""
+        access, name = self._view.workload.access, EXECUTOR_PRINCIPAL + executor.container_id
+        return EventBacklog(self._waiting_bytes, lambda: access.home_of(name) if access.has_rivals else name)
 
     def _close(self, ctx: Context, subscription: Subscription) -> None:
         ctx.send(HTTP, HttpChunks(subscription.exchange, last=True))
@@ -201,6 +179,7 @@ class ExecutorApi:
         subscription = self._subscriptions.pop(exchange, None)
         if subscription is None:
             return
+        subscription.backlog.clear()
         executor = subscription.executor
         del self._by_container[executor.container_id]
         if executor.address == subscription.address and executor.container_id in self._view.workload.containers:

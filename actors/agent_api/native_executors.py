@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import functools
 import re
-from collections import deque
 
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_api.event_backlog import EventBacklog
 from mesos_actor.actors.agent_api.executor_api import ExecutorApi
 from mesos_actor.actors.agent_api.executor_events import events_of, status_of
 from mesos_actor.actors.agent_api.view import AgentView
@@ -23,7 +23,7 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.actors.gateway_parts.answers import WrongMethod, answer
 from mesos_actor.actors.gateway_parts.conversion.translation import Json
 from mesos_actor.actors.gateway_parts.operator_messages import framework_info
-from mesos_actor.actors.gateway_parts.sliced_reads import GAP_US, SLICE_COST
+from mesos_actor.actors.gateway_parts.slice_turns import SLICE_COST, SliceTurns
 from mesos_actor.actors.gateway_parts.subscriptions.voices import LIBPROCESS, MAX_PORT
 from mesos_actor.protocol.ids import Address, ContainerId, TaskId
 from mesos_actor.protocol.mesos.codec import read_protobuf, write_protobuf
@@ -59,8 +59,8 @@ class NativeExecutors:
         self._executors = executors
         self._api = api
         self._peers: dict[ContainerId, str] = {}
-        #: driver -> the kinds and bodies of its unsent messages; in the order of their turns
-        self._waiting: dict[str, deque[tuple[str, Json]]] = {}
+        #: driver -> the kinds and bodies of its unsent messages
+        self._turns = SliceTurns[EventBacklog[tuple[str, Json]]](SLICE_TIMER, self._send_slice)
         #: the time of the latest turn, and the bytes that were encoded in it
         self._sent = 0, 0
 
@@ -98,6 +98,9 @@ class NativeExecutors:
         else:
             message = FromExecutor(framework_id, self._view.agent_id, executor_id, sent["data"])
             self._executors.on_from_executor(ctx, executor, message)
+        peer = self._peers[executor.container_id]
+        if (backlog := self._turns.waiting.get(peer)) is not None and backlog.is_overrun:
+            self._disconnect(ctx, peer)
 
     def _register(self, ctx: Context, executor: Executor, peer: str, sent: Json, is_first: bool) -> None:
         updates = [_status(one, executor) for one in sent.get("updates", ())]
@@ -108,7 +111,7 @@ class NativeExecutors:
             self._peers[executor.container_id] = peer
             ctx.persist(executor.record_key, replace(executor.record(self._view.settings.boot_id), driver=peer))
         if executor.stopping:
-            self._post(ctx, peer, "ShutdownExecutor", {})
+            self._post(ctx, executor, peer, "ShutdownExecutor", {})
             return
         if executor.address == CONNECTED:
             tasks = list(executor.runs)  # a repeat does not list the tasks that are on their way to the driver
@@ -121,41 +124,45 @@ class NativeExecutors:
         ids = framework | {"agent_id": agent["id"]}
         hosted = self._view.workload.frameworks
         info = framework_info(framework_id, hosted[framework_id].info) if isinstance(message, LaunchTasks) else {}
+        post = functools.partial(self._post, ctx, executor, peer)
         for event in events_of(message, executor, agent):
             payload = event.get(event["type"].lower(), {})
             match event["type"]:
                 case "SUBSCRIBED" if is_first:
                     del payload["container_id"]
-                    self._post(ctx, peer, "ExecutorRegistered", payload | ids)
+                    post("ExecutorRegistered", payload | ids)
                 case "SUBSCRIBED":
-                    self._post(ctx, peer, "ExecutorReregistered", {"agent_id": agent["id"], "agent_info": agent})
+                    post("ExecutorReregistered", {"agent_id": agent["id"], "agent_info": agent})
                 case "LAUNCH":
                     # Drivers before Mesos 0.24 require `pid`, and ignore its value.
-                    self._post(ctx, peer, "RunTask", payload | framework | {"framework": info, "pid": ""})
+                    post("RunTask", payload | framework | {"framework": info, "pid": ""})
                 case "KILL":
-                    self._post(ctx, peer, "KillTask", payload | framework)
+                    post("KillTask", payload | framework)
                 case "ACKNOWLEDGED":
-                    self._post(ctx, peer, "StatusUpdateAcknowledgement", payload | ids)
+                    post("StatusUpdateAcknowledgement", payload | ids)
                 case "MESSAGE":
                     receiver = {"executor_id": {"value": executor.info.executor_id}}
-                    self._post(ctx, peer, "FrameworkToExecutor", payload | ids | receiver)
+                    post("FrameworkToExecutor", payload | ids | receiver)
                 case "SHUTDOWN":
-                    self._post(ctx, peer, "ShutdownExecutor", {})
+                    post("ShutdownExecutor", {})
                 case other:
                     ctx.warn("event_not_for_native_driver", type=other, executor=executor.info.executor_id)
 
-    def _post(self, ctx: Context, peer: str, kind: str, body: Json) -> None:
+    def _post(self, ctx: Context, executor: Executor, peer: str, kind: str, body: Json) -> None:
         """Send a message now, or in a later turn if the driver has had a slice. Each task repeats its executor's and
         its framework's info, so encoding all at once could stop the agent."""
-        if peer in self._waiting:
-            self._waiting[peer].append((kind, body))
+        if (backlog := self._turns.waiting.get(peer)) is not None:
+            if kind == "FrameworkToExecutor" and backlog.is_full:
+                name = executor.info.executor_id
+                ctx.warn("executor_message_dropped", executor=name, framework=executor.framework_id)
+            else:
+                backlog.add((kind, body), len(body.get("data", b"")))
             return
         sent_bytes = self._sent[1] if self._sent[0] == ctx.now_us else 0
         self._sent = ctx.now_us, sent_bytes + self._encode(ctx, peer, kind, body)
         if kind == "RunTask" and self._sent[1] >= SLICE_BYTES:
-            self._waiting[peer] = deque()
-            if len(self._waiting) == 1:
-                ctx.set_timer(SLICE_TIMER, GAP_US)
+            self._turns.waiting[peer] = self._api.new_backlog(executor)
+            self._turns.on_added(ctx, peer)
 
     def _encode(self, ctx: Context, peer: str, kind: str, body: Json) -> int:
         name, sender = f"mesos.internal.{kind}Message", f"slave(1)@{self._view.settings.http_endpoint}"
@@ -165,21 +172,27 @@ class NativeExecutors:
 
     @timer(SLICE_TIMER)
     def on_slice_timer(self, ctx: Context, _rest: str) -> None:
-        """Send a slice of the messages of the driver that has waited longest."""
-        if self._waiting:
-            waiting, size_bytes = self._waiting.pop(peer := next(iter(self._waiting))), 0
-            while waiting and size_bytes < SLICE_BYTES:
-                size_bytes += self._encode(ctx, peer, *waiting.popleft())
-            if waiting:
-                self._waiting[peer] = waiting
-        if self._waiting:
-            ctx.set_timer(SLICE_TIMER, GAP_US)
+        self._turns.on_timer(ctx)
+
+    def _send_slice(self, ctx: Context, peer: str) -> None:
+        backlog, size_bytes = self._turns.waiting[peer], 0
+        while backlog and size_bytes < SLICE_BYTES:
+            size_bytes += self._encode(ctx, peer, *backlog.take())
+        if not backlog:
+            del self._turns.waiting[peer]
+
+    def _drop_backlog(self, peer: str) -> None:
+        if peer in self._turns.waiting:
+            self._turns.waiting.pop(peer).clear()
 
     @handles(PeerGone, sender=Sender.PORT)
     def on_peer_gone(self, ctx: Context, _sender: Address, gone: PeerGone) -> None:
-        """Disconnect the executor whose driver cannot be reached, and schedule a reconnection."""
-        self._waiting.pop(gone.peer, None)
-        for container_id in [one for one, peer in self._peers.items() if peer == gone.peer]:
+        self._disconnect(ctx, gone.peer)
+
+    def _disconnect(self, ctx: Context, peer: str) -> None:
+        """Disconnect the driver's executor, and schedule a reconnection. It then gets the orders that it has missed."""
+        self._drop_backlog(peer)
+        for container_id in [one for one, its_peer in self._peers.items() if its_peer == peer]:
             executor = self._view.workload.containers.get(container_id)
             if isinstance(executor, Executor) and executor.address == CONNECTED:
                 self._executors.disconnect(ctx, executor)
@@ -195,12 +208,12 @@ class NativeExecutors:
             ctx.set_timer(RECONNECT_TIMER + name, RECONNECT_US)
         elif not executor.address:
             body = {"agent_id": {"value": self._view.agent_id}}
-            self._post(ctx, self._peers[container_id], "ReconnectExecutor", body)
+            self._post(ctx, executor, self._peers[container_id], "ReconnectExecutor", body)
 
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
         """Close the connection to the container's driver, if it has one."""
         if exited.container_id in self._peers:
-            self._waiting.pop(peer := self._peers.pop(exited.container_id), None)
+            self._drop_backlog(peer := self._peers.pop(exited.container_id))
             ctx.send(LIBPROCESS, ClosePeer(peer))
 
 

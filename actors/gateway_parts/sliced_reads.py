@@ -14,15 +14,12 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.gateway_parts.answers import HTTP, JSON, Defect, only_reading, refuse
 from mesos_actor.actors.gateway_parts.pieces import Pieces, finished, gathered
+from mesos_actor.actors.gateway_parts.slice_turns import SLICE_COST, SliceTurns
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.mesos.errors import CallError
 from mesos_actor.protocol.messages.http import HttpRequest, HttpResponse
 
-SLICE_COST = 48 << 10
-"""The work of one slice (see pieces.py): about 10 ms in protobuf, and less in JSON."""
-GAP_US = 1_000
-"""The time between two slices, in which other requests can take several iterations of the loop."""
 MAX_READS_PER_TEAM = 256
 """Limit on a team's unanswered reads. A further one gets 503."""
 MAX_JOINED_BYTES = 1 << 20
@@ -61,8 +58,8 @@ class SlicedReads:
     ) -> None:
         self._access = access
         self._from_copy = from_copy
-        #: in the order of their turns
-        self._teams: dict[str, _TeamReads] = {}
+        self._turns = SliceTurns[_TeamReads](TIMER, self._slice)
+        self._teams = self._turns.waiting
 
     def answer(self, ctx: Context, request: HttpRequest, build: Callable[[], Pieces], kind: str = JSON) -> None:
         """Answer with the pieces of `build()`, of the media type `kind`. Raises CallError as `run` does."""
@@ -91,8 +88,7 @@ class SlicedReads:
         team.reads[request.exchange] = _Read(request.principal, begin, finish, fail)
         if len(team.reads) == 1:
             self._slice(ctx, name)
-            if list(self._teams) == [name]:  # otherwise the timer runs already, and a new one would delay the others
-                ctx.set_timer(TIMER, GAP_US)
+            self._turns.on_added(ctx, name)
 
     def gone(self, exchange: int) -> None:
         """Forget the read of a client that has disconnected."""
@@ -103,14 +99,10 @@ class SlicedReads:
 
     @timer(TIMER)
     def on_timer(self, ctx: Context, _rest: str) -> None:
-        """Run a slice of the team that has waited longest."""
-        if self._teams:
-            self._slice(ctx, next(iter(self._teams)))
-        if self._teams:
-            ctx.set_timer(TIMER, GAP_US)
+        self._turns.on_timer(ctx)
 
     def _slice(self, ctx: Context, name: str) -> None:
-        team = self._teams[name] = self._teams.pop(name)
+        team = self._teams[name]
         exchange, read = next(iter(team.reads.items()))
         try:
             with only_reading():

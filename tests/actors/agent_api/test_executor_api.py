@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.agent_api import executor_api
+from mesos_actor.actors.agent_api import event_backlog, executor_api
 from mesos_actor.actors.agent_parts.executors import IMPOSTOR, Executors
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.mesos.codec import write_protobuf
@@ -114,7 +114,7 @@ def test_messages_of_the_owners_native_driver_wait_for_a_slow_executor_up_to_a_b
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(executor_api, "WINDOW_BYTES", 5_000)
-    monkeypatch.setattr(executor_api.Subscription, "MAX_WAITING_BYTES", 10_000)
+    monkeypatch.setattr(event_backlog, "MAX_WAITING_BYTES", 10_000)
     scene = Scene(on_executor("t", "e"))
     stream = scene.as_executor("e", "SUBSCRIBE")
     stream.reads, stream.chunks = False, []

@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.agent_api import native_executors
+from mesos_actor.actors.agent_api import event_backlog, native_executors
 from mesos_actor.actors.agent_api.native_executors import NativeExecutors
+from mesos_actor.actors.gateway_parts import slice_turns
 from mesos_actor.protocol.mesos.codec import write_protobuf
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.agent_api.http_scene import Scene, on_executor
@@ -77,3 +78,34 @@ def test_many_tasks_reach_a_driver_in_order_over_several_turns(monkeypatch: pyte
 
     assert received(scene) == ["ExecutorRegistered", "RunTask", "RunTask", "RunTask", "FrameworkToExecutor"]
     assert len(set(times_s[1:4])) == 3
+
+
+def behind(monkeypatch: pytest.MonkeyPatch) -> Scene:
+    """A registered driver, of whose tasks one is sent each second."""
+    monkeypatch.setattr(native_executors, "SLICE_BYTES", 1)
+    monkeypatch.setattr(slice_turns, "GAP_US", 1_000_000)
+    scene = Scene(*(on_executor(name, "e") for name in "tuv"))
+    post(scene, "RegisterExecutor")
+    return scene
+
+
+def test_messages_wait_behind_a_drivers_tasks_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_backlog, "MAX_WAITING_BYTES", 1_000)
+    scene = behind(monkeypatch)
+    for _ in range(4):
+        post(scene, "FrameworkToExecutor", "alice", agent_id={"value": "a"}, data=bytes(600))
+    scene.sim.run(7)
+
+    assert received(scene)[1:] == ["RunTask"] * 3 + ["FrameworkToExecutor"] * 2
+
+
+def test_a_driver_that_causes_too_many_messages_must_reconnect(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_backlog, "MAX_WAITING", 2)
+    scene = behind(monkeypatch)
+    post(scene, "ReregisterExecutor")
+    scene.sim.run(3)
+    assert received(scene) == ["ExecutorRegistered", "RunTask", "ReconnectExecutor"]
+
+    post(scene, "ReregisterExecutor")
+    scene.sim.run(3)
+    assert received(scene) == ["ExecutorReregistered"] + ["RunTask"] * 3

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.gateway_parts import event_streams, pieces, sliced_reads
+from mesos_actor.actors.gateway_parts import event_streams, pieces, slice_turns, sliced_reads
 from mesos_actor.actors.gateway_parts.answers import JSON, PROTOBUF
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredState
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, Role, TaskId
@@ -147,7 +147,7 @@ def test_an_agent_builds_its_state_in_slices_too() -> None:
     scene = Scene(sleeper("a"), sleeper("b"), on_executor("c", "e"))
     whole = scene.call("GET_STATE").body, scene.get("/state", "alice").body
     scene.agent.actor.workload.access.load(TABLE)
-    with patch.object(sliced_reads, "GAP_US", 100_000):
+    with patch.object(slice_turns, "GAP_US", 100_000):
         exchanges = scene.call("GET_STATE"), scene.get("/state", "alice")
         assert [one.status for one in exchanges] == [0, 0]
         scene.sim.run(3)

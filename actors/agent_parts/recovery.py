@@ -122,7 +122,7 @@ class Recovery:
             return
         key = (record.framework_id, record.task.task_id)
         stream = self._reports.streams.streams.get(key)
-        launched_us = record.launched_us or ctx.now_us  # older versions did not persist it
+        launched_us = record.launched_us or ctx.now_us  # not in the records of queued tasks and older versions
         if stream is None:
             stream = self._reports.streams.open(record.framework_id, record.task.task_id, record.run_id, launched_us)
         elif not stream.history:

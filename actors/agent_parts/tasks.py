@@ -197,7 +197,8 @@ class Tasks:
         if task.group:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
         self._reports.accountant.launched(ctx, run, order.origin)
-        ctx.persist(run.record_key, run.record())
+        if not recorded:
+            ctx.persist(run.record_key, run.record())
         command = as_user(task.command, framework.info)
         agent_id = self._registration.identity.agent_id
         launch = command_container(framework_id, task, command, name, agent_id)

@@ -45,6 +45,8 @@ MAX_UNREAD_BYTES = 16 << 20
 """A client that leaves more of a stream unread is disconnected. A larger first write, a state snapshot, is allowed."""
 REQUEST_TIMEOUT_S = 60.0
 """How long a request may take to arrive, once it has begun."""
+HALF_CLOSED_TIMEOUT_S = 10.0
+"""How long an answer that is built in slices may take to begin after the end of input. The client may have gone."""
 STREAMED = "application/recordio"
 """Bodies of this media type are passed on as they arrive."""
 PHRASES = {status.value: status.phrase for status in HTTPStatus}
@@ -182,7 +184,19 @@ class HttpConnection(PacedInput):
     def eof_received(self) -> bool:
         # A native driver exits without waiting for the response to its TEARDOWN, which may still be queued.
         self._input_ended = True
-        return bool(self._waiting) and self._queue is not None and not self._streams
+        return not self._streams and (self._queue is not None if self._waiting else self._wait_for_slices())
+
+    def _wait_for_slices(self) -> bool:
+        """After the end of input, allow time for the last answer if it may be built in slices. Returns whether so."""
+        request = self._current
+        if request is None or request.more or self._queue is None or not self._queue.has_teams():
+            return False
+        if request.method != "GET" and not request.path.rstrip("/").endswith("/api/v1"):
+            return False  # a scheduler that has gone must not be subscribed
+        self._forget_deadline()
+        if not self._output.unsent_bytes:
+            self._deadline = self._loop.call_later(HALF_CLOSED_TIMEOUT_S, self.close)
+        return True
 
     def data_received(self, data: bytes) -> None:
         if self._streams and self._current is not None and not self._current.more:
@@ -302,7 +316,7 @@ class HttpConnection(PacedInput):
             self._refuse(HTTPStatus.BAD_REQUEST)
         else:
             self._take(request)
-        if self._input_ended and not self._waiting:
+        if self._input_ended and not self._waiting and not self._wait_for_slices():
             self._loop.call_soon(self.close)  # after the actors have had one iteration to respond
 
     def _take(self, request: Request) -> None:
@@ -315,6 +329,8 @@ class HttpConnection(PacedInput):
         request = self._current
         if request is None or self.transport.is_closing():
             return
+        if self._input_ended:
+            self._forget_deadline()
         if more or not (blocks or len(body) >= MIN_GZIP_BYTES) or not _takes_gzip(request):
             self._respond(request, status, headers, body, more, blocks)
             return
@@ -385,7 +401,7 @@ class HttpConnection(PacedInput):
 
     def _answered(self, request: Request) -> None:
         self._current = None
-        if not request.keep_alive or request.more:
+        if not request.keep_alive or request.more or (self._input_ended and not self._waiting):
             self.close()
         elif self._waiting:
             self._enqueue()

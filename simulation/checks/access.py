@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import ClassVar
 
 import msgspec
 
+from mesos_actor.actors.agent_parts import retained_data
 from mesos_actor.actors.master_parts.tables.entries import TaskEntry
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
+from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.executors import ExecutorUpdate
 from mesos_actor.protocol.messages.registry import (
     FIRST_VERSION,
     AccessRecord,
@@ -84,6 +87,13 @@ class KnowsTheRules(ClusterInvariant):
         """Whether there are roles, and the principal has each."""
         own = tuple(f"{role}/" for rule in self.rules(principal, since) for role in rule.roles)
         return bool(roles) and all(f"{role}/".startswith(own) for role in roles)
+
+    def bounded_team(self, framework_id: FrameworkId, owner: str) -> str:
+        """The team for whose memory the framework counts; empty if it has not always had a bound."""
+        since = self.frameworks.get(framework_id, (0,))[0]
+        if not self.is_restricted(owner, since) or self.has(owner, "all", since):
+            return ""
+        return min((str(role) for rule in self.rules(owner, since) for role in rule.roles), default=owner)
 
     def is_in_team(self, principal: str, info: FrameworkInfo, since: int = 0) -> bool:
         return principal == info.principal or self.has_roles(principal, [r for r in info.roles if r != "*"], since)
@@ -235,10 +245,8 @@ class TeamsMemoryIsBounded(KnowsTheRules):
         limit_bytes, live, past = cluster.settings.max_memory_bytes_per_team, Counter[str](), Counter[str]()
         reasons = Counter[str]()
         for one in (*cluster.frameworks.values(), *cluster.completed) if 0 < limit_bytes < MAX_CHECKED_BYTES else ():
-            owner, since = one.info.principal, self.frameworks.get(one.framework_id, (0,))[0]
-            if not self.is_restricted(owner, since) or self.has(owner, "all", since):
+            if not (team := self.bounded_team(one.framework_id, one.info.principal)):
                 continue
-            team = min((str(role) for rule in self.rules(owner, since) for role in rule.roles), default=str(owner))
             executors = (agent.executors.get(one.framework_id, {}).values() for agent in cluster.agents.values())
             live[team] += sum(len(executor.info.data) for some in executors for executor in some)
             live[team] += sum(len(status.data) for task in one.tasks.values() for status in task.waiting)
@@ -253,6 +261,44 @@ class TeamsMemoryIsBounded(KnowsTheRules):
                     self.fail(f"the leader keeps {size_bytes} bytes of {what} data of {team!r}, above {most_bytes}")
 
 
+class AgentsMemoryIsBounded(KnowsTheRules):
+    """The encoded tasks and the updates' data that an agent keeps for a team exceed its bounds by at most one item.
+    Command tasks that ran at the same time may exceed them too, because they count only once they have ended."""
+
+    name = "agents-memory-is-bounded"
+    looks_at = (*KnowsTheRules.looks_at, RunTasks, LaunchContainer, ExecutorUpdate)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: (agent, team) -> the largest size of its running command tasks so far
+        self._peaks_bytes = Counter[tuple[str, str]]()
+
+    def look(self, event: Event) -> None:
+        super().look(event)
+        limits_bytes = {"tasks": retained_data.MAX_TASK_BYTES, "updates": retained_data.MAX_UPDATE_BYTES}
+        agent = self.agent_on(event.host) if min(limits_bytes.values()) < MAX_CHECKED_BYTES else None
+        if agent is None or not agent.up:
+            return
+        sizes, running = defaultdict[tuple[str, str], list[int]](list), Counter[tuple[str, str]]()
+        queued = [record for queue in set(agent.actor.queues.waiting.values()) for record in queue.tasks]
+        for name, framework in agent.actor.workload.frameworks.items():
+            if team := self.bounded_team(name, framework.info.principal):
+                sizes[team, "tasks"] += (_encoded_bytes(one.task) for one in queued if one.framework_id == name)
+                for run in framework.runs.values():
+                    sizes[team, "updates"] += (len(status.data) for status in run.stream.pending)
+                    sizes[team, "tasks"].append(size_bytes := _encoded_bytes(run.task))
+                    running[agent.name, team] += 0 if run.task.executor or run.stream.terminal else size_bytes
+        self._peaks_bytes |= running
+        for (team, what), kept in sizes.items():
+            excused_bytes = max(kept, default=0) + (self._peaks_bytes[agent.name, team] if what == "tasks" else 0)
+            if sum(kept) - excused_bytes > limits_bytes[what]:
+                self.fail(f"{agent.name} keeps {sum(kept)} bytes of {what} of {team!r}, above {limits_bytes[what]}")
+
+
+def _encoded_bytes(value: object) -> int:
+    return len(msgspec.msgpack.encode(value))
+
+
 def _labels_bytes(tasks: Iterable[TaskEntry]) -> int:
     return sum(len(name) + len(value) for task in tasks for name, value in task.summary.labels.items())
 
@@ -263,4 +309,5 @@ ACCESS: tuple[type[ClusterInvariant], ...] = (
     OrdersAreAuthorizedAndAudited,
     SecretsStaySecret,
     TeamsMemoryIsBounded,
+    AgentsMemoryIsBounded,
 )

@@ -32,6 +32,7 @@ from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.team_limits import MAX_EXECUTOR_STRINGS
 from mesos_actor.simulation.world.containers import Run
+from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import Stubborn, outcome, running, set_quotas, submit
@@ -187,23 +188,29 @@ class Talkative(Executor):
         self.update(task.task_id, TaskState.FINISHED, data=bytes(10_000))
 
 
-@pytest.mark.parametrize("limit", ["MAX_TASK_BYTES", "MAX_UPDATE_BYTES"])
+def ended_tasks(sim: SimCluster, limit: str, principal: str, role: str) -> int:
+    """Launch five tasks that count 10 kB each towards `limit`. Returns the role's ended tasks on the agent."""
+    size = Resources.of(cpus=0.1, mem=32)
+    one = command_task("t", ["true", "x" * 10_000], size)
+    one = one if limit == "MAX_TASK_BYTES" else executor_task("t", worker("w"), size)
+    tasks = [replace(one, task_id=TaskId(f"t{number}")) for number in range(5)]
+    sim.add_executor("w", Talkative)
+    sim.add_framework(lambda: Deaf(role, tasks), principal=principal)
+    sim.run(8)
+    return sum(run.stream.terminal and run.role == role for run in sim.agents[0].actor.workload.runs())
+
+
+@pytest.mark.parametrize(("limit", "guard"), [("MAX_TASK_BYTES", "admits_task"), ("MAX_UPDATE_BYTES", "admits_update")])
 def test_an_agent_keeps_a_bounded_amount_of_a_teams_unacknowledged_data(
-    monkeypatch: pytest.MonkeyPatch, limit: str
+    monkeypatch: pytest.MonkeyPatch, limit: str, guard: str
 ) -> None:
     monkeypatch.setattr(retained_data, limit, 25_000)
-    sim, size = among_teams(1), Resources.of(cpus=0.1, mem=32)
-    sim.add_executor("w", Talkative)
-
-    def ended(principal: str, role: str) -> int:
-        one = command_task("t", ["true", "x" * 10_000], size)
-        one = one if limit == "MAX_TASK_BYTES" else executor_task("t", worker("w"), size)
-        tasks = [replace(one, task_id=TaskId(f"t{number}")) for number in range(5)]
-        sim.add_framework(lambda: Deaf(role, tasks), principal=principal)
-        sim.run(8)
-        return sum(run.stream.terminal and run.role == role for run in sim.agents[0].actor.workload.runs())
-
+    ended = partial(ended_tasks, among_teams(1), limit)
     assert [ended("eve", "lab"), ended("mallory", "lab"), ended("ann", "ads")] == [3, 3, 3]
+
+    monkeypatch.setattr(retained_data.RetainedData, guard, lambda *_: True)
+    with pytest.raises(InvariantViolation, match="agents-memory-is-bounded"):
+        ended("ann", "ads")
 
 
 def test_the_data_of_updates_does_not_stay_on_the_disk_of_an_agent() -> None:

@@ -2,9 +2,6 @@
 
 When the leader changes, the actor resubscribes and the client's stream stays open (Mesos closes it). Calls are queued
 while there is no leader.
-
-As in Mesos, a task's updates are delivered one at a time and repeated until acknowledged, the master's own updates have
-no uuid, and a command task begins with TASK_STARTING.
 """
 
 from __future__ import annotations
@@ -15,17 +12,14 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
-from mesos_actor.actors.framework_parts.update_dedup import Deliveries
 from mesos_actor.actors.gateway_parts.conversion.network_infos import add_address
 from mesos_actor.actors.gateway_parts.conversion.status_texts import as_in_mesos
 from mesos_actor.actors.gateway_parts.conversion.translation import (
-    LOST_STATES,
     Capabilities,
     Json,
     capabilities_of,
     framework_info,
     status_json,
-    uuid_of,
     wait_status,
 )
 from mesos_actor.actors.gateway_parts.subscriptions.inverse_offers import InverseOfferBook
@@ -34,6 +28,7 @@ from mesos_actor.actors.gateway_parts.subscriptions.offer_constraints import Off
 from mesos_actor.actors.gateway_parts.subscriptions.offer_queue import OFFERS_TIMER, OfferQueue
 from mesos_actor.actors.gateway_parts.subscriptions.scheduler_calls import Calls
 from mesos_actor.actors.gateway_parts.subscriptions.subscription_rules import SubscribeRequest, subscription_error
+from mesos_actor.actors.gateway_parts.subscriptions.update_queue import REPEAT_TIMER, UpdateQueue
 from mesos_actor.actors.leader_search import LeaderSearch
 from mesos_actor.actors.reservations.mesos_calls import status_event
 from mesos_actor.protocol.ids import (
@@ -43,7 +38,6 @@ from mesos_actor.protocol.ids import (
     Node,
     OperationId,
     Role,
-    TaskId,
     local,
     node_of,
 )
@@ -72,20 +66,15 @@ from mesos_actor.protocol.messages.scheduler import (
 )
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, TaskState
 
 HEARTBEAT_US = 15 * SECOND_US
 """Interval of HEARTBEAT events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
 MAX_HELD_CALLS = 10_000
 """Limit on messages queued while there is no leader; the oldest is dropped. Mesos drops all of them."""
-REPEAT_US = 10 * SECOND_US
-"""Interval between repeats of an unacknowledged update (Mesos: STATUS_UPDATE_RETRY_INTERVAL_MIN)."""
 ACKNOWLEDGE_DELAY_US = 20_000
 """How long an acknowledgement waits to share a frame with other messages. A frame costs more than an HTTP call."""
 SUBSCRIBE_AGAIN = ("not-leading", "deposed", "not-subscribed")
 """Refusal reasons that start a new search for the leader."""
-STARTING = "-starting"
-"""Suffix of the id of a TASK_STARTING update, which the gateway generates because agents send none."""
 RECONCILE_US = 5 * SECOND_US
 """Interval at which unconfirmed tasks are reconciled (live_tasks.py)."""
 REFUSALS = {"unauthorized": "Changing framework's principal is not allowed.", "removed": "Framework has been removed"}
@@ -111,13 +100,7 @@ class HttpFramework(Actor):
         """Whether SUBSCRIBED was sent to the client."""
         self.offers: dict[str, Offer] = {}
         self.inverse_offers = InverseOfferBook()
-        self.deliveries = Deliveries()
-        #: unacknowledged updates of each task, oldest first; only the first was sent
-        self.updates: dict[TaskId, deque[Status]] = {}
-        #: sent but unacknowledged updates with their send times, by uuid
-        self.told: dict[bytes, tuple[Status, int]] = {}
         self.held: deque[Message] = deque(maxlen=MAX_HELD_CALLS)
-        self.repeat_armed = False
         self.tasks = LiveTasks()
         self.started_us = 0
         """Serves as the incarnation, so that resubscribing never displaces a later subscription."""
@@ -126,6 +109,7 @@ class HttpFramework(Actor):
         """The latest Revive until it is confirmed. Losing it would leave the framework without offers."""
         self.tearing_down = False
         """Whether the client has sent TEARDOWN, which is retried until a leader confirms it."""
+        self.updates = UpdateQueue(self, request.is_known)
         self.calls = Calls(self)
         self.queue = OfferQueue(self, request.master, OfferConstraints(subscribe, self.info.roles))
         self.agent_addresses: dict[AgentId, Address] = {}
@@ -260,8 +244,8 @@ class HttpFramework(Actor):
             self.queue.deliver(ctx, self.has)
         elif name == "flush":
             self._flush(ctx)
-        elif name == "repeat":
-            self._repeat(ctx)
+        elif name == REPEAT_TIMER:
+            self.updates.repeat(ctx)
         elif name == "reconcile":
             self._reconcile(ctx)
         elif name == "subscribe" and not self.leader:
@@ -388,78 +372,20 @@ class HttpFramework(Actor):
 
     @handles(Update, sender=Sender.ANYBODY)
     def on_update(self, ctx: Context, sender: Address, message: Update) -> None:
-        """Deliver a status update. A reliable update waits until the task's earlier ones are acknowledged."""
-        status = message.status
-        waiting = self.updates.get(status.task_id)
-        if sender != self.leader:
-            return
-        if message.agent_address:
-            self.agent_addresses[status.agent_id] = message.agent_address
-        if not status.update_id:
-            if not status.agent_id:
-                status = replace(status, agent_id=self.tasks.agent_of(status.task_id))
-            if self.tasks.update(status):
-                if status.reason is Reason.RECONCILIATION and status.state not in LOST_STATES and waiting:
-                    status = replace(status, state=waiting[0].state)  # as in Mesos: the unacknowledged state
-                self.tell_status(ctx, status)
-            return
-        if not self.deliveries.follows(status.after_update_id):
-            return
-        if not self.deliveries.is_new(status.update_id):
-            if self.deliveries.is_acknowledged(status.update_id):
-                self._acknowledge(ctx, status)
-            return
-        starts = status.state is TaskState.RUNNING and (self.request.is_known or self.tasks.is_staging(status.task_id))
-        status = self.tasks.with_notice(status)
-        self.tasks.update(status)
-        waiting = self.updates.setdefault(status.task_id, deque())
-        if starts and not (waiting or status.executor_id or status.changed_check):
-            waiting.append(replace(status, state=TaskState.STARTING, message="", update_id=status.update_id + STARTING))
-        waiting.append(status)
-        if uuid_of(waiting[0].update_id) not in self.told:
-            self._next_update(ctx, status.task_id)
-
-    def _next_update(self, ctx: Context, task_id: TaskId) -> None:
-        status = self.updates[task_id][0]
-        uuid = uuid_of(status.update_id)
-        self.told[uuid] = (status, ctx.now_us)
-        if not self.repeat_armed:
-            self.repeat_armed = True
-            ctx.set_timer("repeat", REPEAT_US)
-        if status.state is TaskState.KILLING and not self.has.task_killing_state:
-            self.acknowledged(ctx, task_id, uuid)
-        else:
-            self.tell_status(ctx, status)
-
-    def _repeat(self, ctx: Context) -> None:
-        for status, sent_us in list(self.told.values()):
-            if ctx.now_us >= sent_us + REPEAT_US:
-                self._next_update(ctx, status.task_id)
-        self.repeat_armed = bool(self.told)
-        if self.repeat_armed:
-            ctx.set_timer("repeat", SECOND_US)
+        if sender == self.leader:
+            if message.agent_address:
+                self.agent_addresses[message.status.agent_id] = message.agent_address
+            self.updates.add(ctx, message.status)
 
     def tell_status(self, ctx: Context, status: Status) -> None:
         found = add_address(status_json(as_in_mesos(status), self.has), self.agent_addresses.get(status.agent_id, ""))
         self.events(ctx, {"type": "UPDATE", "update": {"status": found}})
 
     def acknowledged(self, ctx: Context, task_id: str, uuid: bytes) -> None:
-        """Forward an acknowledgement and deliver the task's next update. An unknown uuid is ignored."""
-        status, _ = self.told.get(uuid, (None, 0))
-        if status is None or status.task_id != task_id:
-            return
-        del self.told[uuid]
-        if not status.update_id.endswith(STARTING):
-            self.deliveries.acknowledge(status.update_id)
-            self._acknowledge(ctx, status)
-        waiting = self.updates[status.task_id]
-        waiting.popleft()
-        if waiting:
-            self._next_update(ctx, status.task_id)
-        else:
-            del self.updates[status.task_id]
+        self.updates.acknowledged(ctx, task_id, uuid)
 
-    def _acknowledge(self, ctx: Context, status: Status) -> None:
+    def acknowledge(self, ctx: Context, status: Status) -> None:
+        """Acknowledge an update to the leader, with the next message or after a short delay."""
         if not self.held:
             ctx.set_timer("flush", ACKNOWLEDGE_DELAY_US)
         self.held.append(Acknowledge(self.framework_id, status.agent_id, status.task_id, status.update_id))

@@ -27,17 +27,14 @@ from mesos_actor.actors.allocator.vectors import Vector
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.offers import CLAIMS_PASS_US, Offers
-from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.consumption import in_offers
+from mesos_actor.actors.sharing.efforts import Effort, Evictions, Owner
 from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
-from mesos_actor.actors.sharing.sites import Sites, has_not_ended, is_ending, tasks_of
+from mesos_actor.actors.sharing.sites import Sites
 from mesos_actor.actors.sharing.turns import WORK_PER_TURN, ClaimQueue, WorkTurns
 from mesos_actor.actors.sharing.unplaceable import unplaceable_clients
-from mesos_actor.actors.sharing.victims import Holding, Need, Planner, Site
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.agents import ShutdownExecutor
-from mesos_actor.protocol.ownership import PREEMPTION
+from mesos_actor.actors.sharing.victims import Need, Planner, Site
 
 WORK_PER_GANG_TASK = 40
 """By how much the plan for a gang may exceed the work of a turn, for each of its tasks: it cannot be continued."""
@@ -57,27 +54,6 @@ MAX_PAUSE_US = 300 * SECOND_US
 MAX_DOUBLINGS = 6
 """The time-out of a hold doubles this often."""
 
-Owner = tuple[str, str, bool]
-"""Who pauses after an effort: a principal and a role, or for a hold a team and no role; and whether it is a hold."""
-
-
-class _Effort:
-    """The claims of one plan."""
-
-    __slots__ = ("accepts", "began_us", "claims", "client", "deadline_us", "is_forced", "is_hold", "owner", "victims")
-
-    def __init__(self, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> None:
-        self.client = client
-        self.owner = owner
-        self.is_hold = owner[2]
-        self.began_us, self.deadline_us = now_us, now_us + timeout_us
-        self.accepts = client.accepts
-        self.claims: dict[AgentPool, Claim] = {}
-        #: the tasks and executors that have not ended yet, with their agents
-        self.victims: list[tuple[AgentId, Holding]] = []
-        #: whether the victims were told to end at once
-        self.is_forced = False
-
 
 class Preemption:
     """Plans, carries out and ends claims. It does nothing with an allocator that has no policy."""
@@ -87,8 +63,7 @@ class Preemption:
         self.settings = tables.settings
         self.cluster = tables.cluster
         self.offers = offers
-        self.kills = kills
-        self.efforts: dict[RoleMember, _Effort] = {}
+        self.efforts: dict[RoleMember, Effort] = {}
         #: owner -> (its efforts in a row that were of no use, when it may begin the next)
         self.pauses: dict[Owner, tuple[int, int]] = {}
         #: waiting client -> when to plan a preemption for it again
@@ -113,6 +88,7 @@ class Preemption:
             self.state.are_roles_teams = lambda: self.cluster.access.enforced
             self.state.team_of = self._team_of
             self._queue = ClaimQueue(self.state)
+            self._evictions = Evictions(tables, self.state, offers, kills, self.repeated)
 
     def _team_of(self, client: RoleMember) -> str:
         access, known = self.cluster.access, self.state.frameworks.get(client.framework_id)
@@ -125,7 +101,7 @@ class Preemption:
         self.repeated.update(ctx.now_us)
         ranges = self._priority_ranges(ctx)
         for effort in list(self.efforts.values()):
-            self._follow_victims(ctx, effort)
+            self._evictions.follow(ctx, effort)
             if self._is_over(ctx, effort, ranges):
                 self._end(ctx, effort)
         self._queue.expire(ctx.now_us)
@@ -209,14 +185,14 @@ class Preemption:
         self.cluster.frameworks[client.framework_id].meets_protection_until_us = until_us
         if not sites:
             return False
-        effort = _Effort(client, owner, ctx.now_us, timeout_us)
+        effort = Effort(client, owner, ctx.now_us, timeout_us)
         self._claim(ctx, effort, sites)
         for site in sites:
             for victim in site.victims:
-                self._evict(ctx, effort, site.pool.agent_id, victim)
+                self._evictions.begin(ctx, effort, site.pool.agent_id, victim)
         return True
 
-    def _wide_holds(self) -> list[_Effort]:
+    def _wide_holds(self) -> list[Effort]:
         filled, teams = self.state.filled, self.cluster.access.team_count
         agents = len(self.state.agents if filled is None else filled.teams.hosts)
         return [one for one in self.efforts.values() if one.is_hold and len(one.claims) * teams > agents]
@@ -251,7 +227,7 @@ class Preemption:
         self._starving = {client: self._starving.get(client, from_us) for client in (*starving, *behind)}
         return starving
 
-    def _begin_hold(self, ctx: Context, client: RoleMember, owner: Owner, wide: list[_Effort]) -> bool:
+    def _begin_hold(self, ctx: Context, client: RoleMember, owner: Owner, wide: list[Effort]) -> bool:
         """Claim agents without a hold or else those of wide holds that are older than this one may become. So two
         teams that need the same agents for long displace each other only until their time-outs are equal."""
         timeout_us = self.settings.hold_timeout_ms * 1_000 << min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
@@ -261,7 +237,7 @@ class Preemption:
         if yielding and not sites:
             sites = self._plan(ctx, client, Planner(self.state, client, False, self._offered), needs, yielding)
         if sites:
-            self._claim(ctx, _Effort(client, owner, ctx.now_us, timeout_us), sites)
+            self._claim(ctx, Effort(client, owner, ctx.now_us, timeout_us), sites)
             ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
         return bool(sites)
 
@@ -358,7 +334,7 @@ class Preemption:
                 for _, victim in effort.victims:  # an agent may have brought new kinds since the plan
                     yield victim.client, (*(-amount for amount in victim.unreserved), *zero[len(victim.unreserved) :])
 
-    def _claim(self, ctx: Context, effort: _Effort, sites: list[Site]) -> None:
+    def _claim(self, ctx: Context, effort: Effort, sites: list[Site]) -> None:
         """Claim the sites for the effort, and end the holds that are in its way."""
         for hold in [one for one in self.efforts.values() if one.is_hold]:
             if hold.client is effort.client or any(site.pool in hold.claims for site in sites):
@@ -371,59 +347,9 @@ class Preemption:
         self.efforts[effort.client] = effort
         self.offers.want_allocation(ctx)
 
-    def _evict(self, ctx: Context, effort: _Effort, agent_id: AgentId, victim: Holding) -> None:
-        """Take back an offer, or ask a task or an executor with its tasks to end."""
-        subject, framework_id = victim.subject, victim.client.framework_id
-        if isinstance(subject, str):
-            self.offers.rescind(ctx, [subject], "quota")
-            return
-        effort.victims.append((agent_id, victim))
-        # A sidecar should end with its main task. One that only has a sidecar's name is killed at the limit.
-        effort.victims += ((agent_id, Holding(victim.client, one, (), ())) for one in victim.sidecars)
-        agent = self.cluster.agents[agent_id]
-        outranks = self.state.outranks(effort.client, victim.client)
-        why = "has a higher priority" if outranks else "is guaranteed"
-        is_seen = self.cluster.access.may_see_role(self.state.frameworks[framework_id].principal, effort.client.role)
-        whose = f"in role '{effort.client.role}'" if is_seen else "of another team"
-        cause = f"for a task {whose} that {why}"
-        for task in tasks_of(agent, framework_id, subject):
-            if not is_ending(agent, task):
-                self.repeated.preempted(task, None if outranks else effort.client.top_role)
-                self.tables.journal.add(ctx, "task-preempted", cause, agent_id, framework_id, task.task_id)
-                ctx.log("task_preempted", task=task.task_id, framework=framework_id, by=effort.client.framework_id)
-                task.killed_by = PREEMPTION
-                self.kills.kill(ctx, task, -1)
-        if isinstance(subject, ExecutorEntry):
-            subject.preempted_until_us = effort.deadline_us
-            ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, framework_id, subject.info.executor_id))
-            return
-        # The victim may have finished already, and any task of its queue may have the resources by now.
-        for task in (one for first in (subject, *victim.sidecars) for one in first.queue if one.is_live):
-            effort.victims.append((agent_id, Holding(victim.client, task, (), ())))
-            if not is_ending(agent, task):
-                task.killed_by = PREEMPTION
-                self.kills.kill(ctx, task, -1)
-
     # -- ending
 
-    def _follow_victims(self, ctx: Context, effort: _Effort) -> None:
-        """Forget the victims that have ended. When the longest grace period is over, end the others at once, whatever
-        delays they have asked for. A custom executor that keeps its task is killed."""
-        effort.victims = [one for one in effort.victims if has_not_ended(one[1].subject)]
-        if effort.is_forced or ctx.now_us < effort.began_us + self.settings.preemption_max_grace_ms * 1_000:
-            return
-        effort.is_forced = True
-        for agent_id, (client, subject, *_) in effort.victims:
-            agent = self.cluster.agents.get(agent_id)
-            if agent is None or not agent.connected or isinstance(subject, str):
-                continue
-            if isinstance(subject, TaskEntry) and not subject.executor_id:
-                self.kills.kill(ctx, subject, 0)
-            else:
-                name = subject.executor_id if isinstance(subject, TaskEntry) else subject.info.executor_id
-                ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, client.framework_id, name, True))
-
-    def _is_over(self, ctx: Context, effort: _Effort, ranges: PriorityRanges) -> bool:
+    def _is_over(self, ctx: Context, effort: Effort, ranges: PriorityRanges) -> bool:
         """Whether the claims were used, are no longer wanted, or have timed out."""
         if not effort.victims and not effort.is_hold:
             effort.deadline_us = min(effort.deadline_us, ctx.now_us + ANSWER_US)
@@ -434,9 +360,9 @@ class Preemption:
         if client not in self.state.waiting:
             return not self.tables.outstanding.count_of(client.framework_id)
         is_answered = client.accepts > effort.accepts or any(pool.agent_id in client.filters for pool in claims)
-        return effort.is_hold and (is_answered or ranges.is_outranked(client) or _exceeds_a_limit(self.state, effort))
+        return effort.is_hold and (is_answered or ranges.is_outranked(client) or effort.exceeds_a_limit(self.state))
 
-    def _end(self, ctx: Context, effort: _Effort) -> None:
+    def _end(self, ctx: Context, effort: Effort) -> None:
         """Release the claims. The owner must pause after a preemption if the client has launched nothing, and after
         every hold: a launch costs it nothing, and must not let it hold the cluster without a break."""
         del self.efforts[effort.client]
@@ -452,23 +378,6 @@ class Preemption:
                 ctx.now_us - effort.began_us if effort.is_hold else min(MAX_PAUSE_US, SECOND_US << min(failures, 20))
             )
             self.pauses[effort.owner] = (failures + 1 if is_unused else 0, ctx.now_us + pause_us)
-
-
-def _exceeds_a_limit(state: AllocatorState, hold: _Effort) -> bool:
-    """Whether the held resources and the consumption of the role or the team are together above a limit. Limits do not
-    count holds, so other frameworks may have used the room since the plan."""
-    account = hold.client.account
-    if account is None or len(account.chain) == 1:
-        return False
-    kept = [tuple(map(min, claim.vector, pool.unreserved_vector())) for pool, claim in hold.claims.items()]
-    team_room = None if state.filled is None else state.filled.teams.room(hold.client)
-    for meter in account.meters:
-        held = sum(vector[meter.place] for vector in kept)
-        if team_room is not None and held > team_room[meter.place]:
-            return True
-        if held and any(outer.consumed + held > outer.limit for outer in meter.chain[1:]):
-            return True
-    return False
 
 
 def _contains(vector: Vector, shape: Vector) -> bool:

@@ -1,0 +1,121 @@
+"""A preemption or hold that is under way (preemption.py), and the ending of its victims."""
+
+from __future__ import annotations
+
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.allocator.agent_pool import AgentPool
+from mesos_actor.actors.allocator.claims import Claim
+from mesos_actor.actors.allocator.nodes import RoleMember
+from mesos_actor.actors.allocator.state import AllocatorState
+from mesos_actor.actors.master_parts.kills import Kills
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
+from mesos_actor.actors.master_parts.tables.term_tables import TermTables
+from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
+from mesos_actor.actors.sharing.sites import has_not_ended, is_ending, tasks_of
+from mesos_actor.actors.sharing.victims import Holding
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.agents import ShutdownExecutor
+from mesos_actor.protocol.ownership import PREEMPTION
+
+Owner = tuple[str, str, bool]
+"""Who pauses after an effort: a principal and a role, or for a hold a team and no role; and whether it is a hold."""
+
+
+class Effort:
+    """The claims of one plan."""
+
+    __slots__ = ("accepts", "began_us", "claims", "client", "deadline_us", "is_forced", "is_hold", "owner", "victims")
+
+    def __init__(self, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> None:
+        self.client = client
+        self.owner = owner
+        self.is_hold = owner[2]
+        self.began_us, self.deadline_us = now_us, now_us + timeout_us
+        self.accepts = client.accepts
+        self.claims: dict[AgentPool, Claim] = {}
+        #: the tasks and executors that have not ended yet, with their agents
+        self.victims: list[tuple[AgentId, Holding]] = []
+        #: whether the victims were told to end at once
+        self.is_forced = False
+
+    def exceeds_a_limit(self, state: AllocatorState) -> bool:
+        """Whether the held resources and the consumption of the role or the team are together above a limit. Limits do
+        not count holds, so other frameworks may have used the room since the plan."""
+        account = self.client.account
+        if account is None or len(account.chain) == 1:
+            return False
+        kept = [tuple(map(min, claim.vector, pool.unreserved_vector())) for pool, claim in self.claims.items()]
+        team_room = None if state.filled is None else state.filled.teams.room(self.client)
+        for meter in account.meters:
+            held = sum(vector[meter.place] for vector in kept)
+            if team_room is not None and held > team_room[meter.place]:
+                return True
+            if held and any(outer.consumed + held > outer.limit for outer in meter.chain[1:]):
+                return True
+        return False
+
+
+class Evictions:
+    """Ends the victims of preemptions: first with their grace periods, and then at once."""
+
+    def __init__(
+        self, tables: TermTables, state: AllocatorState, offers: Offers, kills: Kills, repeated: RepeatedVictims
+    ) -> None:
+        self.tables = tables
+        self.settings = tables.settings
+        self.cluster = tables.cluster
+        self.state = state
+        self.offers = offers
+        self.kills = kills
+        self.repeated = repeated
+
+    def begin(self, ctx: Context, effort: Effort, agent_id: AgentId, victim: Holding) -> None:
+        """Take back an offer, or ask a task or an executor with its tasks to end."""
+        subject, framework_id = victim.subject, victim.client.framework_id
+        if isinstance(subject, str):
+            self.offers.rescind(ctx, [subject], "quota")
+            return
+        effort.victims.append((agent_id, victim))
+        # A sidecar should end with its main task. One that only has a sidecar's name is killed at the limit.
+        effort.victims += ((agent_id, Holding(victim.client, one, (), ())) for one in victim.sidecars)
+        agent = self.cluster.agents[agent_id]
+        outranks = self.state.outranks(effort.client, victim.client)
+        why = "has a higher priority" if outranks else "is guaranteed"
+        is_seen = self.cluster.access.may_see_role(self.state.frameworks[framework_id].principal, effort.client.role)
+        whose = f"in role '{effort.client.role}'" if is_seen else "of another team"
+        cause = f"for a task {whose} that {why}"
+        for task in tasks_of(agent, framework_id, subject):
+            if not is_ending(agent, task):
+                self.repeated.preempted(task, None if outranks else effort.client.top_role)
+                self.tables.journal.add(ctx, "task-preempted", cause, agent_id, framework_id, task.task_id)
+                ctx.log("task_preempted", task=task.task_id, framework=framework_id, by=effort.client.framework_id)
+                task.killed_by = PREEMPTION
+                self.kills.kill(ctx, task, -1)
+        if isinstance(subject, ExecutorEntry):
+            subject.preempted_until_us = effort.deadline_us
+            ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, framework_id, subject.info.executor_id))
+            return
+        # The victim may have finished already, and any task of its queue may have the resources by now.
+        for task in (one for first in (subject, *victim.sidecars) for one in first.queue if one.is_live):
+            effort.victims.append((agent_id, Holding(victim.client, task, (), ())))
+            if not is_ending(agent, task):
+                task.killed_by = PREEMPTION
+                self.kills.kill(ctx, task, -1)
+
+    def follow(self, ctx: Context, effort: Effort) -> None:
+        """Forget the victims that have ended. When the longest grace period is over, end the others at once, whatever
+        delays they have asked for. A custom executor that keeps its task is killed."""
+        effort.victims = [one for one in effort.victims if has_not_ended(one[1].subject)]
+        if effort.is_forced or ctx.now_us < effort.began_us + self.settings.preemption_max_grace_ms * 1_000:
+            return
+        effort.is_forced = True
+        for agent_id, (client, subject, *_) in effort.victims:
+            agent = self.cluster.agents.get(agent_id)
+            if agent is None or not agent.connected or isinstance(subject, str):
+                continue
+            if isinstance(subject, TaskEntry) and not subject.executor_id:
+                self.kills.kill(ctx, subject, 0)
+            else:
+                name = subject.executor_id if isinstance(subject, TaskEntry) else subject.info.executor_id
+                ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, client.framework_id, name, True))

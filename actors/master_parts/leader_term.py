@@ -33,6 +33,7 @@ from mesos_actor.actors.master_parts.reconciling import Reconciling
 from mesos_actor.actors.master_parts.registry_client import COLLECT_INTERVAL_US, RegistryClient
 from mesos_actor.actors.master_parts.removals import FrameworkRemovals
 from mesos_actor.actors.master_parts.replies import Replies
+from mesos_actor.actors.master_parts.role_requests import RoleRequests
 from mesos_actor.actors.master_parts.scheduler_pools import SchedulerPools
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.consistency import contradictions
@@ -62,6 +63,7 @@ PARTS = (
     PortionedWork,
     Sessions,
     Offers,
+    RoleRequests,
     Reconciling,
     Quarantine,
     Tasks,
@@ -113,6 +115,7 @@ class LeaderTerm:
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
         self.offers = Offers(tables, self.sessions)
+        self.role_requests = RoleRequests(tables, self.offers)
         self.reconciling = Reconciling(tables, self.sessions)
         self.quarantine = Quarantine(tables, self.offers)
         self.tasks = Tasks(tables, self.sessions, self.offers, self.quarantine)

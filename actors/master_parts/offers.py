@@ -1,7 +1,7 @@
-"""Offers: creates, sends, expires and rescinds them, and handles decline, suppress, revive and demand requests.
+"""Offers: creates, sends, expires and rescinds them, and handles declines.
 
 An event (freed resources, a revive) triggers allocation in the same turn; the batch run is only for expired filters.
-Source: Mesos src/master/master.cpp `offer`, `decline`, `revive`.
+Source: Mesos src/master/master.cpp `offer`, `decline`.
 """
 
 from __future__ import annotations
@@ -23,17 +23,11 @@ from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.idle_offer_watch import IdleOfferWatch
 from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
-from mesos_actor.actors.sharing.sites import constraints_error
-from mesos_actor.actors.sharing.team_bounds import take_demand_room
-from mesos_actor.protocol.ids import Address, FrameworkId, OfferId, Principal, Role
+from mesos_actor.protocol.ids import FrameworkId, OfferId, Principal, Role
 from mesos_actor.protocol.messages import scheduler
 from mesos_actor.protocol.messages.scheduler import (
     Decline,
-    OperationResult,
-    RequestDemand,
     Rescind,
-    Revive,
-    Suppress,
 )
 from mesos_actor.protocol.messages.values import DEFAULT_REFUSE_MS, Offer
 from mesos_actor.protocol.senders import Sender
@@ -68,7 +62,7 @@ ALLOCATION_LATE_US = 500_000
 
 
 class Offers:
-    """Manages the life cycle of offers, and frameworks' requests about them."""
+    """Manages the life cycle of offers."""
 
     def __init__(self, tables: TermTables, sessions: Sessions) -> None:
         self.settings = tables.settings
@@ -77,7 +71,6 @@ class Offers:
         self.outstanding = tables.outstanding
         self.backoff = tables.backoff
         self.timers = tables.timers
-        self.replies = tables.replies
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
         self.idle = IdleOfferWatch(tables)
@@ -143,7 +136,7 @@ class Offers:
         lost_before, framework.lost_roles = framework.lost_roles, frozenset(framework.info.roles).difference(roles)
         if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
             self.allocator.set_demand(name, framework.demands)
-            self._watch_demand(ctx)
+            self.watch_demand(ctx)
         if framework.lost_roles:
             offers = filter(None, map(self.outstanding.get, self.outstanding.of_framework(name)))
             self.rescind(ctx, [one.offer.offer_id for one in offers if one.offer.role not in roles], "quota", 0, True)
@@ -191,9 +184,10 @@ class Offers:
         self.timers.arm(ctx, "batch", self.settings.allocation_interval_ms * 1_000)
         self.cluster.flush()
         self._offer(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
-        self._watch_demand(ctx)
+        self.watch_demand(ctx)
 
-    def _watch_demand(self, ctx: Context) -> None:
+    def watch_demand(self, ctx: Context) -> None:
+        """Schedule a pass of preemption if demand is waiting."""
         if self.policy is not None and self.policy.state.waiting:
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
@@ -423,56 +417,3 @@ class Offers:
                 self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)
                 self.want_allocation(ctx)
         return len(self.outstanding) < before
-
-    @handles(Revive, sender=Sender.FRAMEWORK)
-    def on_revive(self, ctx: Context, framework: FrameworkEntry, message: Revive) -> None:
-        if self._has_bad_roles(ctx, framework.address, message, framework):
-            return
-        revived = frozenset(message.roles or framework.info.roles)
-        framework.suppressed = tuple(role for role in framework.suppressed if role not in revived)
-        self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.revive(framework.framework_id, message.roles)
-        if self.backoff.returned(framework.framework_id, ctx.now_us):
-            self.settle_offers(ctx, framework)
-        self.want_allocation(ctx)
-        self._watch_demand(ctx)
-        self._confirm(ctx, framework.address, message)
-
-    @handles(Suppress, sender=Sender.FRAMEWORK)
-    def on_suppress(self, ctx: Context, framework: FrameworkEntry, message: Suppress) -> None:
-        if self._has_bad_roles(ctx, framework.address, message, framework):
-            return
-        framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *(message.roles or framework.info.roles))))
-        self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.suppress(framework.framework_id, message.roles)
-        self.want_allocation(ctx)
-        self._confirm(ctx, framework.address, message)
-
-    def _has_bad_roles(
-        self, ctx: Context, sender: Address, message: Revive | Suppress, framework: FrameworkEntry
-    ) -> bool:
-        problem = validation.roles_error(message.roles, framework.info)
-        if problem:
-            self.replies.refuse(ctx, sender, message, "invalid", problem)
-        return problem is not None
-
-    @handles(RequestDemand, sender=Sender.FRAMEWORK)
-    def on_request_demand(self, ctx: Context, framework: FrameworkEntry, message: RequestDemand) -> None:
-        if problem := validation.demands_error(message.demands, framework.info) or constraints_error(message.demands):
-            self.replies.refuse(ctx, framework.address, message, "invalid", problem)
-            return
-        problem = take_demand_room(self.cluster, framework, message.demands)
-        framework.demands = () if problem else message.demands  # outdated demands could keep all offers from it
-        if framework.job is None:
-            self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.set_demand(framework.framework_id, framework.demands)
-        self._watch_demand(ctx)
-        self.want_allocation(ctx)
-        if problem:
-            self.replies.refuse(ctx, framework.address, message, "full", problem)
-        else:
-            self._confirm(ctx, framework.address, message)
-
-    def _confirm(self, ctx: Context, sender: Address, message: Revive | Suppress | RequestDemand) -> None:
-        if message.operation_id:
-            ctx.send(sender, OperationResult(message.operation_id, ok=True))

@@ -1,6 +1,6 @@
 """Custom executors on an agent: launch, registration, task delivery, message relay, shutdown and cleanup.
 
-Source: Mesos src/slave/slave.cpp `subscribe`, `statusUpdate`, `executorTerminated`, `registerExecutorTimeout`.
+Source: Mesos src/slave/slave.cpp `subscribe`, `executorTerminated`, `registerExecutorTimeout`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.agent_parts.executor_status import bounded
+from mesos_actor.actors.agent_parts.executor_updates import KILLED_QUEUED, ExecutorUpdates
 from mesos_actor.actors.agent_parts.launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -26,7 +26,6 @@ from mesos_actor.actors.agent_parts.launches import (
 )
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.status_updates import RESIZE_TIMER, StatusUpdates
-from mesos_actor.actors.agent_parts.update_streams import UpdateVerdict
 from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.reservations.agent_resources import AgentResources
@@ -45,7 +44,6 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer, UpdateContainer
 from mesos_actor.protocol.messages.executors import (
-    ExecutorAcknowledged,
     ExecutorRegistered,
     ExecutorUpdate,
     KillExecutorTask,
@@ -75,23 +73,8 @@ DOUBT_US = 10_000_000
 """If a launched task has no update or a killed task has not ended after this time, the executor is reconciled."""
 
 
-MAX_UPDATE_NAME = 255
-"""Longer update ids are refused, because they are stored to detect duplicates."""
 MAX_TAKEN = 1_000
 """Limit on updates accepted from one registration. The rest stay unacknowledged, so the executor retries them."""
-
-TELLABLE = frozenset(
-    {
-        TaskState.STARTING,
-        TaskState.RUNNING,
-        TaskState.KILLING,
-        TaskState.FINISHED,
-        TaskState.FAILED,
-        TaskState.KILLED,
-        TaskState.ERROR,
-    }
-)
-"""States that an executor may report; the others are reserved for the agent and the master."""
 
 NOT_REGISTERED = TaskOutcome(
     TaskState.FAILED, Reason.EXECUTOR_REGISTRATION_TIMEOUT, "The executor did not register with the agent in time"
@@ -101,9 +84,6 @@ NOT_BACK = TaskOutcome(
 )
 IMPOSTOR = TaskOutcome(
     TaskState.FAILED, Reason.EXECUTOR_TERMINATED, "The executor was killed because it claimed to be another executor"
-)
-KILLED_QUEUED = TaskOutcome(
-    TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, "Killed before it was delivered to the executor"
 )
 
 
@@ -123,6 +103,7 @@ class Executors:
         self._registration = registration
         self._reports = reports
         self._workload = workload
+        self._updates = ExecutorUpdates(registration, reports, workload, self.shut_down)
 
     # -- launch -----------------------------------------------------------------------------------------------------
 
@@ -244,7 +225,7 @@ class Executors:
         framework = self._workload.frameworks[executor.framework_id]
         executor.send(ctx, ExecutorRegistered(self._registration.agent_id, executor.info, framework.info))
         for status in updates[:MAX_TAKEN]:
-            self._take(ctx, executor, status)
+            self._updates.take(ctx, executor, status)
         has = frozenset(tasks)
         runs = list(executor.runs.values())
         lacking = [r.task for r in runs if r.stream.state is TaskState.STAGING and r.task.task_id not in has]
@@ -280,7 +261,7 @@ class Executors:
 
     @handles(ExecutorUpdate, sender=Sender.EXECUTOR)
     def on_update(self, ctx: Context, executor: Executor, message: ExecutorUpdate) -> None:
-        self._take(ctx, executor, message.status)
+        self._updates.take(ctx, executor, message.status)
 
     def registered(self, ctx: Context, sender: Address, message: ExecutorUpdate | FromExecutor) -> Executor | None:
         """Return the executor that the message names, if it registered from `sender`."""
@@ -291,56 +272,6 @@ class Executors:
             return executor
         ctx.warn("not_from_executor", sender=sender, principal=ctx.principal)
         return None
-
-    def _take(self, ctx: Context, executor: Executor, status: Status) -> None:
-        """Persist and forward an executor's update, then acknowledge it. Permanently rejected updates are acknowledged
-        too, or the executor would retry them forever."""
-        name = status.update_id
-        if not name or len(name) > MAX_UPDATE_NAME:
-            self._workload.counters.invalid_status_updates += 1
-            ctx.warn("update_without_name", executor=executor.info.executor_id, task=status.task_id)
-            return
-        run = executor.runs.get(status.task_id)
-        if status.state is TaskState.STAGING:
-            self._workload.counters.invalid_status_updates += 1
-            ctx.warn("executor_broke_rules", executor=executor.info.executor_id, task=status.task_id, state="STAGING")
-            self.shut_down(ctx, executor)
-            return
-        if run is not None and status.state in TELLABLE:
-            verdict = self._reports.streams.verdict(run.stream, status.state, name)
-            if verdict is UpdateVerdict.FULL:
-                return
-            if verdict is UpdateVerdict.NEW:
-                if not self._reports.retained.admits_update(run, status, ctx.now_us):
-                    return
-                self._apply(ctx, executor, run, status)
-            elif verdict is UpdateVerdict.TOO_LATE:
-                self._workload.counters.invalid_status_updates += 1
-                ctx.warn("update_ignored", task=status.task_id, state=status.state, newest_state=run.stream.state)
-        elif run is not None:
-            self._workload.counters.invalid_status_updates += 1
-            ctx.warn("update_ignored", task=status.task_id, state=status.state, newest_state=run.stream.state)
-        if executor.address:
-            executor.send(ctx, ExecutorAcknowledged(status.task_id, name))
-
-    def _apply(self, ctx: Context, executor: Executor, run: TaskRun, told: Status) -> None:
-        status = replace(
-            bounded(told, ctx.now_us),
-            agent_id=self._registration.agent_id,
-            executor_id=executor.info.executor_id,
-            container_id=executor.container_id,
-            update_id=run.stream.next_update_id(),
-        )
-        if run.overdue and status.state in (TaskState.KILLED, TaskState.FINISHED):
-            status = replace(status, state=TaskState.FAILED, reason=Reason.MAX_COMPLETION_TIME_REACHED)
-        leaving = self._workload.frameworks[run.framework_id].leaving
-        if status.state in _ENDS:
-            if leaving:
-                self._reports.end(ctx, run, KILLED_QUEUED)
-            else:
-                self._reports.end_as_told(ctx, run, status, told.update_id)
-        elif not leaving:
-            self._reports.record(ctx, run.stream, status, told.update_id, run)
 
     @handles(FromExecutor, sender=Sender.EXECUTOR)
     def on_from_executor(self, ctx: Context, executor: Executor, message: FromExecutor) -> None:
@@ -478,6 +409,3 @@ class Executors:
             executor.container_id,
         )
         ctx.send(self._registration.master, lost)
-
-
-_ENDS = TELLABLE - {TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING}

@@ -12,7 +12,7 @@ import gc
 import json
 import os
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,8 +20,8 @@ from mesos_actor._version import __version__
 from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY
 from mesos_actor.actors.reservations.agent_resources import RESOURCES_KEY
 from mesos_actor.apps.daemon.config import ProcessRole, StartConfig, own_hosts, own_master, part_of
+from mesos_actor.apps.daemon.listener import Listener
 from mesos_actor.apps.daemon.master_gateway import check_certificate, master_gateway
-from mesos_actor.apps.daemon.own_address import bracketed, own_address
 from mesos_actor.apps.daemon.reload import SettingsPort
 from mesos_actor.apps.daemon.systemd import notify_ready, take_notify_socket
 from mesos_actor.protocol.errors import (
@@ -31,12 +31,10 @@ from mesos_actor.protocol.errors import (
     SecurityError,
     StorageError,
 )
-from mesos_actor.protocol.ids import Address, local, node_of
+from mesos_actor.protocol.ids import Address, local
 from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line
-from mesos_actor.runtime.config_values import host_and_port, master_addresses
-from mesos_actor.runtime.logs import Level, Log
+from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.loop_signals import loop_signals
 from mesos_actor.runtime.reserve import REFUSED, Reserve, remedy
@@ -54,23 +52,18 @@ from mesos_actor.runtime.work_directory import (
 from mesos_actor.transport import descriptors
 from mesos_actor.transport.clock import FULL_COLLECTIONS
 from mesos_actor.transport.codec import build_frame_decoder
-from mesos_actor.transport.security import Keys, choose_keys, user_key_dir
-from mesos_actor.transport.settings import MASTER_TRANSPORT
+from mesos_actor.transport.security import Keys, choose_keys
 from mesos_actor.transport.transport import Deliver, LinkLost
 from mesos_actor.transport.zmq import ZmqTransport
 
 if TYPE_CHECKING:
     from mesos_actor.apps.daemon.agent_assembly import AgentAssembly
-    from mesos_actor.apps.port_sharing.shared_port import SharedPort
     from mesos_actor.isolation.disk.space import DiskSpacePort
     from mesos_actor.raft.node import RegistryPort
     from mesos_actor.runtime.history.port import HistoryPort
 
-LOOPBACK = "127.0.0.1"
 GC_AFTER = 50_000
 """Net object allocations after which the garbage collector looks for cycles."""
-KEY_TROUBLE = ("handshakes_failed", "refused.by-peer")
-"""Transport events that mean the peer has a different key, or none."""
 START_AGAIN_S = 0.5
 """Retry interval for startup while the disk is full."""
 
@@ -87,10 +80,9 @@ class Daemon:
         self.log = Log(json=config.log_json, level=config.log_level)
         self.part: ProcessRole = part_of(config, () if config.role_as == "agent" else own_hosts(config.masters))
         self.keys = self._keys()
-        self.transport: ZmqTransport | None = None
-        self.shared_port: SharedPort | None = None
         self.agent: AgentAssembly | None = None
         self.reserve = Reserve(self._directory() / "reserve")
+        self.listener = Listener(config, self.part, self.keys, self.log, self.reserve)
         self.settings = SettingsPort(config, self.part.role, load or (lambda: config), self._on_reload)
         self.disk: DiskSpacePort | None = None
         self.registry: RegistryPort | None = None
@@ -99,8 +91,6 @@ class Daemon:
         self._notify_socket = take_notify_socket()
         self._sealing_keys: tuple[bytes, ...] = ()
         self._had_terminal = os.isatty(2)
-        #: Masters for which no explanation of a failed handshake has been logged yet.
-        self._unexplained: set[object] = {node_of(one) for one in master_addresses(config.masters)}
 
     # -- what follows from the settings -----------------------------------------------------------------------------
 
@@ -119,123 +109,18 @@ class Daemon:
         check_certificate(self.config)
         return keys
 
-    def _listen(self, port: int) -> tuple[str, str]:
-        """Return the listen address and the advertised host. A master advertises its host in the master list."""
-        if self.config.on_loopback:
-            bind = self.config.bind or LOOPBACK
-            return f"tcp://{bracketed(bind)}:{port}", self.config.advertise or self._listed_host()
-        bind = self.config.bind or "0.0.0.0"
-        wild = bind in ("0.0.0.0", "::")
-        advertise = self.config.advertise or self._listed_host()
-        if not advertise and wild:
-            advertise = own_address(self.config.masters)
-        return f"tcp://{bracketed(bind)}:{port}", advertise
-
-    def _listed_host(self) -> str:
-        """Return the host of our entry in the master list if there are several masters, otherwise empty."""
-        if self.part.role != "master" or len(self.config.masters) < 2:
-            return ""
-        return bracketed(
-            host_and_port("masters", own_master(self.config, self.part, own_hosts(self.config.masters)))[0]
-        )
-
     # -- putting it together ----------------------------------------------------------------------------------------
 
     def _open_transport(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
-        listen, advertise = self._listen(self._remembered_port() or self.part.port)
-        try:
-            return self._open_at(deliver, lost, listen, advertise)
-        except ConfigError:
-            if self.part.port != 0 or not self._remembered_port():
-                raise
-        # Another process has taken the port; executors that still run cannot reconnect.
-        listen, advertise = self._listen(0)
-        return self._open_at(deliver, lost, listen, advertise)
-
-    def _remembered_port(self) -> int:
-        """Return the port chosen when this work directory was last used, because executors reconnect to it. Returns 0
-        if a port is configured or none was ever chosen."""
-        if self.part.port != 0:
-            return 0
-        try:
-            line = self._port_file().read_text(errors="replace")
-        except OSError:
-            return 0
-        if line.isascii() and line.isdigit():
-            return int(line)  # written by an older release, without a checksum
-        try:
-            return int(unseal_line(line).removeprefix("port "))
-        except (Unusable, ValueError) as error:
-            text = f"{self._port_file()}: is damaged: {error}; executors that still run cannot find this agent"
-            self.log.event("error", "port_forgotten", {"text": text})
-            return 0
-
-    def _port_file(self) -> Path:
-        return self._directory() / "port"
-
-    def _open_at(self, deliver: Deliver, lost: LinkLost, listen: str, advertise: str) -> ZmqTransport:
-        behind = ""
-        if self.config.http and self.part.role != "agent":
-            from mesos_actor.apps.port_sharing.shared_port import SharedPort
-
-            self._close_shared_port()  # left over from a start that failed on a full disk
-            self.shared_port = SharedPort(listen, self.log)
-            listen, behind = f"{listen.rpartition(':')[0]}:{self.shared_port.port}", self.shared_port.inner
-        self.transport = ZmqTransport(
-            security=self.keys,
-            on_deliver=deliver,
-            on_link_lost=lost,
-            listen=listen,
-            advertise_host=advertise,
-            behind=behind,
-            report=self._on_report,
-            settings=MASTER_TRANSPORT if self.part.role == "master" else None,
-        )
-        if self.shared_port is not None:
-            self.transport.relayed_bytes = self.shared_port.received_bytes
+        transport = self.listener.open(deliver, lost)
         if self.keys is not None and self.part.role != "agent":
             self._sealing_keys = self.keys.sealing_keys
-            self.transport.key_watchers.append(self._on_new_keys)
-        port = self.transport.node.rpartition(":")[2]
-        if self.part.port == 0:
-            self.reserve.write(self._port_file(), seal_line(f"port {port}"))
-        return self.transport
+            transport.key_watchers.append(self._on_new_keys)
+        return transport
 
     def _on_new_keys(self, keys: Keys) -> None:
         self._sealing_keys = keys.sealing_keys
         self.settings.keys_changed()
-
-    def _close_shared_port(self) -> None:
-        if self.shared_port is not None:
-            self.shared_port.close()
-            self.shared_port = None
-
-    def _on_report(self, event: str, fields: Mapping[str, object]) -> None:
-        """Log a transport event, and add an explanation if our key does not match a master's."""
-        self.log.event("warning", event, fields, actor="transport")
-        node = fields.get("node")
-        if event not in KEY_TROUBLE or node not in self._unexplained:
-            return
-        # A master that shuts down also breaks one handshake, so wait for the next failure.
-        if event == "handshakes_failed" and fields.get("count") == 1:
-            return
-        self._unexplained.discard(node)
-        level: Level = "error"
-        text = self._key_advice()
-        if self.transport is not None and self.transport.keys != self.keys:
-            level, text = "warning", "the keys have changed; if this lasts, copy the same cluster.pub to both hosts"
-        self.log.event(level, "not_admitted", {"master": node, "text": text}, actor="transport")
-
-    def _key_advice(self) -> str:
-        if self.keys is None:
-            return (
-                "the handshake failed: this process was started with --insecure, the master without; start it with the "
-                "--key-dir that was copied from a master instead"
-            )
-        return (
-            f"the handshake failed: {self.config.key_dir or user_key_dir()} does not hold this master's key; stop this "
-            "process and start it with the --key-dir that was copied from a master (is that one --insecure?)"
-        )
 
     def _directory(self) -> Path:
         return self.config.directory(self.part.role)
@@ -308,8 +193,8 @@ class Daemon:
             self.history.retention = retention_of(config)
 
     def _transport(self) -> ZmqTransport:
-        assert self.transport is not None  # opened before any port starts
-        return self.transport
+        assert self.listener.transport is not None  # opened before any port starts
+        return self.listener.transport
 
     def _add_master(self, runtime: Runtime) -> None:
         from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
@@ -372,7 +257,7 @@ class Daemon:
         from mesos_actor.apps.daemon.agent_assembly import AgentAssembly
 
         self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, self._transport)
-        self.agent.add_to(runtime, work_dir, self.keys, self._listen(self.part.port)[0])
+        self.agent.add_to(runtime, work_dir, self.keys, self.listener.addresses(self.part.port)[0])
 
     # -- running ----------------------------------------------------------------------------------------------------
 
@@ -417,10 +302,10 @@ class Daemon:
                 await asyncio.sleep(START_AGAIN_S)
 
     async def _serve_shared_port(self, runtime: Runtime) -> None:
-        if self.shared_port is None:
+        if self.listener.shared_port is None:
             return
         try:
-            self.shared_port.start(self._directory())
+            self.listener.shared_port.start(self._directory())
         except OSError:
             await runtime.stop()
             raise
@@ -428,12 +313,11 @@ class Daemon:
     async def _main(self) -> None:
         try:
             runtime = await self._opened()
-            assert self.transport is not None
-            node = self.transport.node
+            node = self._transport().node
             async with master_gateway(self.config, self.part, node, self._directory(), self.keys, self.log):
                 await self._serve(runtime)
         finally:
-            self._close_shared_port()
+            self.listener.close_shared_port()
 
     async def _serve(self, runtime: Runtime) -> None:
         with loop_signals(
@@ -460,8 +344,7 @@ class Daemon:
 
     def _tell_ready(self) -> None:
         """Announce that connections are accepted: print a line and write the ready file."""
-        assert self.transport is not None
-        where = self.transport.node.removeprefix("tcp://")
+        where = self._transport().node.removeprefix("tcp://")
         ready = {"address": where, "as": self.part.role, "pid": os.getpid(), "version": __version__}
         if self.agent is not None and self.agent.http is not None:
             ready["agent_http"] = self.agent.http.endpoint

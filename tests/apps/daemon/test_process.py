@@ -77,7 +77,7 @@ def test_only_the_own_agent_touches_the_keys_of_executors(tmp_path: Path, opened
     process, keys = agent(tmp_path), Keys()
     runtime = process._runtime()
     opened.append(runtime)
-    process.transport = keys  # type: ignore[assignment]
+    process.listener.transport = keys  # type: ignore[assignment]
     port: Any = next(cell.port for cell in runtime._ports if cell.name == "containerizer")
     port._inner._inner._inner._ends = ExitReporter(cast(Any, Quiet()), lambda: ())
     executor = ContainerId("e.0123456789ab")
@@ -110,17 +110,17 @@ def test_a_start_that_failed_leaves_a_directory_that_anything_may_be_started_on(
 
 def test_a_damaged_port_is_not_taken_for_another(tmp_path: Path) -> None:
     process = agent(tmp_path)
-    process.log = log = MemoryLog()
-    path = process._port_file()
+    process.listener.log = log = MemoryLog()
+    path = process.listener._port_file()
     path.parent.mkdir(parents=True)
     path.write_text("40123")  # an earlier release
-    assert process._remembered_port() == 40_123
+    assert process.listener._remembered_port() == 40_123
     path.write_text(seal_line("port 40123"))
-    assert process._remembered_port() == 40_123
+    assert process.listener._remembered_port() == 40_123
     whole = path.read_bytes()
     for data in [whole[:at] for at in range(len(whole))] + [whole.replace(b"4", b"5", 1), b"\xff" + whole[1:]]:
         path.write_bytes(data)
-        assert process._remembered_port() == 0
+        assert process.listener._remembered_port() == 0
     assert f"{path}: is damaged" in log.events("port_forgotten")[0]["text"]
 
 
@@ -133,17 +133,17 @@ def test_what_is_kept_is_for_its_owner_alone(tmp_path: Path, opened: list[Runtim
 def test_a_key_that_a_master_does_not_share_is_explained_once(tmp_path: Path) -> None:
     create_cluster_key(tmp_path / "mine")
     process = host(tmp_path, masters="127.0.0.1:5050", role_as="agent", key_dir=str(tmp_path / "mine"))
-    process.log = log = MemoryLog()
+    process.listener.log = log = MemoryLog()
     for event, node, count in (
         ("handshakes_failed", "tcp://127.0.0.1:5050", 1),  # it may just have ended
         ("handshakes_failed", "tcp://10.9.9.9:1", 2),
         ("link_ended", "tcp://127.0.0.1:5050", 1),
     ):
-        process._on_report(event, {"node": node, "count": count})
+        process.listener._on_report(event, {"node": node, "count": count})
     assert log.events("not_admitted") == []
 
     for count in (2, 4, 8):
-        process._on_report("handshakes_failed", {"node": "tcp://127.0.0.1:5050", "count": count})
+        process.listener._on_report("handshakes_failed", {"node": "tcp://127.0.0.1:5050", "count": count})
 
     (line,) = log.events("not_admitted")
     assert (line["level"], line["master"]) == ("error", "tcp://127.0.0.1:5050")
@@ -154,8 +154,8 @@ def test_a_key_that_a_master_does_not_share_is_explained_once(tmp_path: Path) ->
 
 def test_a_master_that_does_not_know_us_is_explained_at_once(tmp_path: Path) -> None:
     process = host(tmp_path, masters="127.0.0.1:5050", role_as="agent", insecure=True)
-    process.log = log = MemoryLog()
-    process._on_report("refused.by-peer", {"node": "tcp://127.0.0.1:5050", "count": 1})
+    process.listener.log = log = MemoryLog()
+    process.listener._on_report("refused.by-peer", {"node": "tcp://127.0.0.1:5050", "count": 1})
 
     (line,) = log.events("not_admitted")
     assert "--insecure" in line["text"]

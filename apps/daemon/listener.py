@@ -1,0 +1,155 @@
+"""Opens the transport of a cluster process: chooses its address and port, and explains failed handshakes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from mesos_actor.apps.daemon.config import ProcessRole, StartConfig, own_hosts, own_master
+from mesos_actor.apps.daemon.own_address import bracketed, own_address
+from mesos_actor.protocol.errors import (
+    ConfigError,
+)
+from mesos_actor.protocol.ids import node_of
+from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line
+from mesos_actor.runtime.config_values import host_and_port, master_addresses
+from mesos_actor.runtime.logs import Level, Log
+from mesos_actor.runtime.reserve import Reserve
+from mesos_actor.transport.security import Keys, user_key_dir
+from mesos_actor.transport.settings import MASTER_TRANSPORT
+from mesos_actor.transport.transport import Deliver, LinkLost
+from mesos_actor.transport.zmq import ZmqTransport
+
+if TYPE_CHECKING:
+    from mesos_actor.apps.port_sharing.shared_port import SharedPort
+
+LOOPBACK = "127.0.0.1"
+KEY_TROUBLE = ("handshakes_failed", "refused.by-peer")
+"""Transport events that mean the peer has a different key, or none."""
+
+
+class Listener:
+    """The port on which a process listens. It uses only settings that no reload changes."""
+
+    def __init__(self, config: StartConfig, part: ProcessRole, keys: Keys | None, log: Log, reserve: Reserve) -> None:
+        self.config = config
+        self.part = part
+        self.keys = keys
+        self.log = log
+        self.reserve = reserve
+        self.transport: ZmqTransport | None = None
+        self.shared_port: SharedPort | None = None
+        #: Masters for which no explanation of a failed handshake has been logged yet.
+        self._unexplained: set[object] = {node_of(one) for one in master_addresses(config.masters)}
+
+    def open(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
+        """Open the transport. Raises ConfigError if the address cannot be used."""
+        listen, advertise = self.addresses(self._remembered_port() or self.part.port)
+        try:
+            return self._open_at(deliver, lost, listen, advertise)
+        except ConfigError:
+            if self.part.port != 0 or not self._remembered_port():
+                raise
+        # Another process has taken the port; executors that still run cannot reconnect.
+        listen, advertise = self.addresses(0)
+        return self._open_at(deliver, lost, listen, advertise)
+
+    def _remembered_port(self) -> int:
+        """Return the port chosen when this work directory was last used, because executors reconnect to it. Returns 0
+        if a port is configured or none was ever chosen."""
+        if self.part.port != 0:
+            return 0
+        try:
+            line = self._port_file().read_text(errors="replace")
+        except OSError:
+            return 0
+        if line.isascii() and line.isdigit():
+            return int(line)  # written by an older release, without a checksum
+        try:
+            return int(unseal_line(line).removeprefix("port "))
+        except (Unusable, ValueError) as error:
+            text = f"{self._port_file()}: is damaged: {error}; executors that still run cannot find this agent"
+            self.log.event("error", "port_forgotten", {"text": text})
+            return 0
+
+    def _port_file(self) -> Path:
+        return self.config.directory(self.part.role) / "port"
+
+    def _open_at(self, deliver: Deliver, lost: LinkLost, listen: str, advertise: str) -> ZmqTransport:
+        behind = ""
+        if self.config.http and self.part.role != "agent":
+            from mesos_actor.apps.port_sharing.shared_port import SharedPort
+
+            self.close_shared_port()  # left over from a start that failed on a full disk
+            self.shared_port = SharedPort(listen, self.log)
+            listen, behind = f"{listen.rpartition(':')[0]}:{self.shared_port.port}", self.shared_port.inner
+        self.transport = ZmqTransport(
+            security=self.keys,
+            on_deliver=deliver,
+            on_link_lost=lost,
+            listen=listen,
+            advertise_host=advertise,
+            behind=behind,
+            report=self._on_report,
+            settings=MASTER_TRANSPORT if self.part.role == "master" else None,
+        )
+        if self.shared_port is not None:
+            self.transport.relayed_bytes = self.shared_port.received_bytes
+        port = self.transport.node.rpartition(":")[2]
+        if self.part.port == 0:
+            self.reserve.write(self._port_file(), seal_line(f"port {port}"))
+        return self.transport
+
+    def close_shared_port(self) -> None:
+        """Stop sharing the port with HTTP, if it is shared."""
+        if self.shared_port is not None:
+            self.shared_port.close()
+            self.shared_port = None
+
+    def _on_report(self, event: str, fields: Mapping[str, object]) -> None:
+        """Log a transport event, and add an explanation if our key does not match a master's."""
+        self.log.event("warning", event, fields, actor="transport")
+        node = fields.get("node")
+        if event not in KEY_TROUBLE or node not in self._unexplained:
+            return
+        # A master that shuts down also breaks one handshake, so wait for the next failure.
+        if event == "handshakes_failed" and fields.get("count") == 1:
+            return
+        self._unexplained.discard(node)
+        level: Level = "error"
+        text = self._key_advice()
+        if self.transport is not None and self.transport.keys != self.keys:
+            level, text = "warning", "the keys have changed; if this lasts, copy the same cluster.pub to both hosts"
+        self.log.event(level, "not_admitted", {"master": node, "text": text}, actor="transport")
+
+    def _key_advice(self) -> str:
+        if self.keys is None:
+            return (
+                "the handshake failed: this process was started with --insecure, the master without; start it with the "
+                "--key-dir that was copied from a master instead"
+            )
+        return (
+            f"the handshake failed: {self.config.key_dir or user_key_dir()} does not hold this master's key; stop this "
+            "process and start it with the --key-dir that was copied from a master (is that one --insecure?)"
+        )
+
+    def addresses(self, port: int) -> tuple[str, str]:
+        """Return the listen address and the advertised host. A master advertises its host in the master list."""
+        if self.config.on_loopback:
+            bind = self.config.bind or LOOPBACK
+            return f"tcp://{bracketed(bind)}:{port}", self.config.advertise or self._listed_host()
+        bind = self.config.bind or "0.0.0.0"
+        wild = bind in ("0.0.0.0", "::")
+        advertise = self.config.advertise or self._listed_host()
+        if not advertise and wild:
+            advertise = own_address(self.config.masters)
+        return f"tcp://{bracketed(bind)}:{port}", advertise
+
+    def _listed_host(self) -> str:
+        """Return the host of our entry in the master list if there are several masters, otherwise empty."""
+        if self.part.role != "master" or len(self.config.masters) < 2:
+            return ""
+        return bracketed(
+            host_and_port("masters", own_master(self.config, self.part, own_hosts(self.config.masters)))[0]
+        )

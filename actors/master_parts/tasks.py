@@ -7,6 +7,7 @@ from mesos_actor.actors.master_parts.inspection.event_journal import UNFINISHED
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.tables.task_updates import TaskUpdates
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.problems.quarantine import Quarantine
 from mesos_actor.actors.sharing.relay_budget import RelayBudget
@@ -33,6 +34,7 @@ class Tasks:
     def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers, quarantine: Quarantine) -> None:
         self.term = tables.term
         self.cluster = tables.cluster
+        self.updates = TaskUpdates(tables.cluster)
         self.journal = tables.journal
         self.sessions = sessions
         self.offers = offers
@@ -65,7 +67,7 @@ class Tasks:
             self.valid[Update] += 1
             status = task.with_killer(status)
             if not self._observe(ctx, agent, framework, task, status, message):
-                if self.cluster.is_acknowledged(task, status.update_id):
+                if self.updates.is_acknowledged(task, status.update_id):
                     ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, task.task_id, task.acknowledged))
                 return  # otherwise it is not cached: forward nothing until the agent resends it
             # An update without an id is sent once: a disconnected framework learns of it by reconciliation.
@@ -79,7 +81,7 @@ class Tasks:
     ) -> bool:
         """Apply an update to the tables. Returns whether all earlier updates have arrived."""
         latest, newest = _REPORTED.get(told.latest_state, status.state), task.history[-1]
-        freed, is_next = self.cluster.observe(task, status, latest, ctx.now_us)
+        freed, is_next = self.updates.observe(task, status, latest, ctx.now_us)
         if status.state in UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
             self.journal.task_ended(ctx, agent, task)
             self.quarantine.failed(ctx, framework, task)
@@ -108,7 +110,7 @@ class Tasks:
         ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, message.task_id, message.update_id))
         task = framework.tasks.get(message.task_id)
         if task is not None and task.agent_id == message.agent_id:
-            self.cluster.acknowledge(task, message.update_id)
+            self.updates.acknowledge(task, message.update_id)
 
     @handles(ToExecutor, sender=Sender.FRAMEWORK)
     def on_to_executor(self, ctx: Context, framework: FrameworkEntry, message: ToExecutor) -> None:

@@ -22,7 +22,6 @@ from mesos_actor.actors.master_parts.tables.team_memory import TeamMemory
 from mesos_actor.actors.master_parts.tables.unreachable_tasks import UnreachableTasks
 from mesos_actor.actors.problems.suspects import Suspect
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.task_history import complete, covers_update
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import (
@@ -34,22 +33,19 @@ from mesos_actor.protocol.ids import (
     Principal,
     Role,
     TaskId,
-    UpdateId,
     node_of,
 )
 from mesos_actor.protocol.messages.hosts import MachineId, Maintenance
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
-from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo, Status, Unavailability
+from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
 from mesos_actor.protocol.priorities import REVOCABLE_LABEL, priority_of
 from mesos_actor.protocol.resources.bundle import Resources, total
-from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
 __all__ = ["AgentEntry", "ClusterState", "ExecutorEntry", "FrameworkEntry", "TaskEntry"]
 
-MAX_WAITING = 32
-"""Unacknowledged updates cached per task, for replay when its framework reconnects. The agent retries the others."""
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
 
@@ -311,82 +307,6 @@ class ClusterState:
             self.release(task.agent_id, task, task.framework_id)
             return True
         return False
-
-    def observe(self, task: TaskEntry, status: Status, latest: TaskState, now_us: int) -> tuple[bool, bool]:
-        """Record an update from the task's agent; `latest` is the newest state there. The first terminal state wins.
-
-        Returns (whether resources were freed, whether all earlier updates have arrived).
-        """
-        is_next = self._keep_waiting(task, status, now_us)
-        if task.executor_id and latest is not TaskState.DROPPED:
-            self._saw_executor(task)
-        if status.container_id:
-            task.container_id = status.container_id
-        if status.healthy is not None:
-            task.healthy = status.healthy
-        self.changes.note(task)
-        if latest is task.state or latest not in TRANSITIONS[task.state]:
-            return False, is_next
-        task.state = latest
-        if latest not in TERMINAL or not task.held:
-            return False, is_next
-        self.release(task.agent_id, task, task.framework_id)
-        if task.executor_id and latest is TaskState.DROPPED:
-            self._settle_executor(task)
-        return True, is_next
-
-    def _keep_waiting(self, task: TaskEntry, status: Status, now_us: int) -> bool:
-        """Cache an update until it is acknowledged. False if its predecessor was lost or its team has no room for it:
-        the agent sends it again."""
-        waiting, update_id, after = task.waiting, status.update_id, status.after_update_id
-        if task.acknowledged and self.is_acknowledged(task, update_id):
-            return False
-        is_next = not after or after == task.acknowledged
-        for known in waiting:
-            if known.update_id == update_id:
-                return True
-            is_next = is_next or known.update_id == after
-        if self.access.enforced and update_id and is_next and not self.memory.take_update_room(task, status, now_us):
-            return False
-        if task.reported and covers_update(task.reported, update_id):
-            complete(task.history, now_us, status.state, status.reason, status.message)
-        else:
-            task.note(now_us, status.state, status.reason, status.message)
-            if self.access.enforced:
-                self.memory.add_change(task, now_us)
-        if update_id and is_next and len(waiting) < MAX_WAITING:
-            waiting.append(status)
-        return is_next
-
-    def _saw_executor(self, task: TaskEntry) -> None:
-        executor = self.agents[task.agent_id].executors.get(task.framework_id, {}).get(task.executor_id)
-        if executor is not None:
-            executor.seen = True
-
-    def _settle_executor(self, task: TaskEntry) -> None:
-        """A task was dropped before it ran: remove the executor that would have been started only for that task."""
-        agent = self.agents[task.agent_id]
-        executor = agent.executors.get(task.framework_id, {}).get(task.executor_id)
-        if executor is not None and not executor.seen:
-            mine = [t for t in agent.tasks if t.executor_id == task.executor_id and t.framework_id == task.framework_id]
-            if all(t.state is TaskState.DROPPED for t in mine):
-                self.forget_executor(agent, task.framework_id, task.executor_id)
-
-    def is_acknowledged(self, task: TaskEntry, update_id: UpdateId) -> bool:
-        """Whether the framework has acknowledged this update or a later one of the same launch. The agent retries such
-        an update if it missed the acknowledgement."""
-        return covers_update(task.acknowledged, update_id)
-
-    def acknowledge(self, task: TaskEntry, update_id: UpdateId) -> None:
-        """Mark this update and all earlier ones as acknowledged. After its terminal update, the task is forgotten."""
-        waiting = task.waiting
-        for at, status in enumerate(waiting):
-            if status.update_id == update_id:
-                del waiting[: at + 1]
-                task.acknowledged = update_id
-                if status.state in TERMINAL:
-                    self.forget_task(task)
-                return
 
     def forget_task(self, task: TaskEntry) -> None:
         """Move a task to the history: its end was acknowledged, or its agent or framework was removed."""

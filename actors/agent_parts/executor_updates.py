@@ -11,16 +11,12 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts.executor_status import bounded
-from mesos_actor.actors.agent_parts.launches import (
-    TaskOutcome,
-)
+from mesos_actor.actors.agent_parts.launches import TaskOutcome
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.update_streams import UpdateVerdict
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
-from mesos_actor.protocol.messages.executors import (
-    ExecutorAcknowledged,
-)
+from mesos_actor.protocol.messages.executors import ExecutorAcknowledged
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, TaskState
 

@@ -30,12 +30,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
     RecoveredContainer,
 )
-from mesos_actor.protocol.messages.records import (
-    AgentFrameworkRecord,
-    ExecutorRecord,
-    StreamRecord,
-    TaskRecord,
-)
+from mesos_actor.protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
 from mesos_actor.protocol.messages.values import OutputLimit
 from mesos_actor.protocol.task_state import Reason, TaskState
 

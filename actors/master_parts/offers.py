@@ -25,10 +25,7 @@ from mesos_actor.actors.sharing.idle_offer_watch import IdleOfferWatch
 from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
 from mesos_actor.protocol.ids import FrameworkId, OfferId, Principal, Role
 from mesos_actor.protocol.messages import scheduler
-from mesos_actor.protocol.messages.scheduler import (
-    Decline,
-    Rescind,
-)
+from mesos_actor.protocol.messages.scheduler import Decline, Rescind
 from mesos_actor.protocol.messages.values import DEFAULT_REFUSE_MS, Offer
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation import rules as validation

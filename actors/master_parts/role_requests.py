@@ -12,12 +12,7 @@ from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.sites import constraints_error
 from mesos_actor.actors.sharing.team_bounds import take_demand_room
 from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.scheduler import (
-    OperationResult,
-    RequestDemand,
-    Revive,
-    Suppress,
-)
+from mesos_actor.protocol.messages.scheduler import OperationResult, RequestDemand, Revive, Suppress
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation import rules as validation
 

@@ -8,9 +8,7 @@ from typing import TYPE_CHECKING
 
 from mesos_actor.apps.daemon.config import ProcessRole, StartConfig, own_hosts, own_master
 from mesos_actor.apps.daemon.own_address import bracketed, own_address
-from mesos_actor.protocol.errors import (
-    ConfigError,
-)
+from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import node_of
 from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line
 from mesos_actor.runtime.config_values import host_and_port, master_addresses

@@ -24,13 +24,7 @@ from mesos_actor.apps.daemon.listener import Listener
 from mesos_actor.apps.daemon.master_gateway import check_certificate, master_gateway
 from mesos_actor.apps.daemon.reload import SettingsPort
 from mesos_actor.apps.daemon.systemd import notify_ready, take_notify_socket
-from mesos_actor.protocol.errors import (
-    ConfigError,
-    DiskFull,
-    InternalError,
-    SecurityError,
-    StorageError,
-)
+from mesos_actor.protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
 from mesos_actor.protocol.ids import Address, local
 from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.resources.bundle import Resources

@@ -31,16 +31,7 @@ from mesos_actor.actors.gateway_parts.subscriptions.subscription_rules import Su
 from mesos_actor.actors.gateway_parts.subscriptions.update_queue import REPEAT_TIMER, UpdateQueue
 from mesos_actor.actors.leader_search import LeaderSearch
 from mesos_actor.actors.reservations.mesos_calls import status_event
-from mesos_actor.protocol.ids import (
-    Address,
-    AgentId,
-    FrameworkId,
-    Node,
-    OperationId,
-    Role,
-    local,
-    node_of,
-)
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Role, local, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
 from mesos_actor.protocol.messages.hosts import InverseOffers

@@ -13,15 +13,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
-from mesos_actor.actors.gateway_parts.conversion.translation import (
-    LOST_STATES,
-    Capabilities,
-    uuid_of,
-)
+from mesos_actor.actors.gateway_parts.conversion.translation import LOST_STATES, Capabilities, uuid_of
 from mesos_actor.actors.gateway_parts.subscriptions.live_tasks import LiveTasks
-from mesos_actor.protocol.ids import (
-    TaskId,
-)
+from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, TaskState
 

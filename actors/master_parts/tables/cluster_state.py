@@ -24,17 +24,7 @@ from mesos_actor.actors.problems.suspects import Suspect
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.fair_bounds import evicted
-from mesos_actor.protocol.ids import (
-    Address,
-    AgentId,
-    ExecutorId,
-    FrameworkId,
-    Node,
-    Principal,
-    Role,
-    TaskId,
-    node_of,
-)
+from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, node_of
 from mesos_actor.protocol.messages.hosts import MachineId, Maintenance
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord

@@ -5,9 +5,7 @@ from __future__ import annotations
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import TaskEntry
 from mesos_actor.actors.task_history import complete, covers_update
-from mesos_actor.protocol.ids import (
-    UpdateId,
-)
+from mesos_actor.protocol.ids import UpdateId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, TaskState
 

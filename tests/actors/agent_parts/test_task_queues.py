@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors import agent
+from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts import status_updates
 from mesos_actor.actors.agent_parts.task_queues import TaskQueues
 from mesos_actor.actors.master_parts.tables.entries import TaskEntry
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.records import TaskRecord
 from mesos_actor.protocol.messages.values import Command, Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.details import Details, PersistentVolume
@@ -187,6 +190,14 @@ def test_a_new_leader_counts_one_task_of_a_queue_whose_agent_recovers_late() -> 
     assert [task_id for one in sim.leader.cluster.frameworks.values() for task_id in one.tasks] == ["t1"]
     assert sim.in_use() == WHOLE
     assert {one.task_id for one in owner.statuses if one.state is TaskState.DROPPED} == {"t2", "t3"}
+
+
+def test_a_tasks_record_is_written_once() -> None:
+    with patch.object(Context, "persist", autospec=True, side_effect=Context.persist) as persist:
+        assert ends(*begun(queue(SHORT, SHORT))) == ["FINISHED"] * 2
+
+    records = [call.args[2] for call in persist.call_args_list]
+    assert [one.task.task_id for one in records if isinstance(one, TaskRecord)] == ["t0", "t1"]
 
 
 def test_a_queue_waits_for_no_sync_and_leaves_no_record() -> None:

@@ -17,7 +17,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Annotated, NoReturn
 
 import msgspec
@@ -86,15 +86,28 @@ _backups = msgspec.json.Decoder(Backup)
 
 def encode_backup(records: Iterable[AnyClusterRecord], index: int, term: int, now_us: int) -> bytes:
     """Encode a backup file. It is written even without a ClusterRecord, but is then refused when read."""
-    lines, cluster_id, kept = [], "", list(records)
-    for record in kept:
-        if isinstance(record, ClusterRecord):
-            cluster_id = record.cluster_id
-        lines.append(_encoder.encode(record))
+    text = bytearray()
+    for _ in encode_in_steps(list(records), index, term, now_us, text):
+        pass
+    return bytes(text)
+
+
+def encode_in_steps(
+    records: Sequence[AnyClusterRecord], index: int, term: int, now_us: int, text: bytearray
+) -> Iterator[int]:
+    """Append the result of `encode_backup` to `text`. Each step encodes one record, and yields that size in bytes."""
+    state = _new_hash(term)
+    for line in _hashed_lines(records):
+        state.update(line)
+        yield len(line)
+    cluster_id = next((record.cluster_id for record in records if isinstance(record, ClusterRecord)), "")
     head = {"format": FORMAT, "version": VERSION, "cluster_id": cluster_id, "index": index, "term": term}
-    head["digest"] = _digest(term, kept)
-    written = msgspec.json.encode({**head, "exported_us": now_us})
-    return b'%s,"records":[\n%s\n]}\n' % (written[:-1], b",\n".join(lines))
+    text += msgspec.json.encode({**head, "digest": state.hexdigest(), "exported_us": now_us})[:-1] + b',"records":[\n'
+    for number, record in enumerate(records):
+        line = _encoder.encode(record)
+        text += b",\n" + line if number else line
+        yield len(line)
+    text += b"\n]}\n"
 
 
 def decode_backup(data: bytes) -> Backup:
@@ -123,14 +136,18 @@ def decode_backup(data: bytes) -> Backup:
 
 def digest(backup: Backup) -> str:
     """16 hex digits that are equal for equivalent backups: the same term and the same records, in any order."""
-    return _digest(backup.term, backup.records)
-
-
-def _digest(term: int, records: Iterable[AnyClusterRecord]) -> str:
-    state = hashlib.blake2b(f"{VERSION} {term}".encode(), digest_size=DIGEST_BYTES)
-    for record in sorted(records, key=key_of):
-        state.update(b"\n" + _encoder.encode(record))
+    state = _new_hash(backup.term)
+    for line in _hashed_lines(backup.records):
+        state.update(line)
     return state.hexdigest()
+
+
+def _new_hash(term: int) -> hashlib.blake2b:
+    return hashlib.blake2b(f"{VERSION} {term}".encode(), digest_size=DIGEST_BYTES)
+
+
+def _hashed_lines(records: Iterable[AnyClusterRecord]) -> Iterator[bytes]:
+    return (b"\n" + _encoder.encode(record) for record in sorted(records, key=key_of))
 
 
 # -- validation -----------------------------------------------------------------------------------------------------
@@ -211,8 +228,8 @@ def _check_frameworks(cluster: ClusterRecord, frameworks: list[FrameworkRecord])
             _refuse("framework_id", name, f"is none of cluster {cluster.cluster_id}", _DAMAGED)
         if number >= cluster.next_framework:
             _refuse("framework_id", name, f"was not given yet: next_framework is {cluster.next_framework}", _DAMAGED)
-        other = operations.setdefault((record.info.principal, record.operation_id or name), name)
-        if other != name:
+        other = operations.setdefault((record.info.principal, record.operation_id), name)
+        if record.operation_id and other != name:
             _refuse("operation_id", record.operation_id, f"admitted both {other} and {name}", _DAMAGED)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from mesos_actor.protocol.audit import served
@@ -15,14 +16,17 @@ from mesos_actor.protocol.messages.raft import (
     RegistryPiece,
     TransferLeadership,
 )
+from mesos_actor.protocol.messages.registry import AnyClusterRecord
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.ports import Outlet
-from mesos_actor.raft.backup import encode_backup
+from mesos_actor.raft.backup import encode_in_steps
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.room import Room
 
 NOBODY = Address("")
 PIECE_BYTES = 1 << 20
+STEP_BYTES, STEP_PAUSE_US = 4 << 20, 1_000
+"""An export is encoded in steps of this size. A large one would take longer than the election timeout."""
 MAX_KEPT = 2
 """Registry exports cached for reads in progress. The oldest is evicted, and its reader must start again."""
 MAX_READERS = 100
@@ -39,6 +43,24 @@ class Order(NamedTuple):
     text: str
 
 
+class _Export:
+    """The registry's text at one index."""
+
+    def __init__(self, records: Sequence[AnyClusterRecord], index: int, term: int, now_us: int) -> None:
+        self.index, self.text, self.is_complete = index, bytearray(), False
+        self.readers: dict[OperationId, Order] = {}
+        """Those who have had to wait for it. Their retries get this state, because a newer one would take as long."""
+        self._steps = encode_in_steps(records, index, term, now_us, self.text)
+
+    def step(self) -> None:
+        """Encode about STEP_BYTES."""
+        left_bytes = STEP_BYTES
+        for size_bytes in self._steps:
+            if (left_bytes := left_bytes - size_bytes) <= 0:
+                return
+        self.is_complete = True
+
+
 class OperatorRequests:
     """The pending operator requests of one replica. Transfers and reads are reported to `master` for the audit log."""
 
@@ -47,7 +69,7 @@ class OperatorRequests:
         self._replica = replica
         self._outlet = outlet
         #: index -> the registry export at that index
-        self._texts: dict[int, bytes] = {}
+        self._exports: dict[int, _Export] = {}
         #: operation -> requester
         self._readers: dict[OperationId, Order] = {}
         #: operation -> (requester, our term at the request)
@@ -138,11 +160,11 @@ class OperatorRequests:
         """Send the requested piece. A leader sends the first piece only after confirming that it still leads."""
         replica, sender = self._replica, order.sender
         if message.index:
-            text = self._texts.get(message.index)
-            if text is None:
+            export = self._exports.get(message.index)
+            if export is None or not export.is_complete:
                 self._refuse(sender, message.operation_id, "gone", "This state is no longer kept; begin anew")
             else:
-                self._send_piece(sender, message.operation_id, message.index, text, message.offset_bytes)
+                self._send_piece(sender, message.operation_id, export, message.offset_bytes)
         elif replica.machine.state.cluster is None and (message.stale or replica.leadership.ready):
             text_ = "This master knows of no cluster yet: it waits for the others; see: mesos-actor masters"
             self._refuse(sender, message.operation_id, "unavailable", text_)
@@ -176,28 +198,50 @@ class OperatorRequests:
                 del self._transfers[operation_id]
 
     def _send_first(self, order: Order, operation_id: OperationId) -> None:
+        retried = (one for one in self._exports.values() if one.readers.get(operation_id) == order)
+        export = next(retried, None) or self._current_export()
+        if export.is_complete:
+            self._answer(order, operation_id, export)
+        elif len(export.readers) < MAX_READERS:  # the others ask again
+            export.readers[operation_id] = order
+
+    def _current_export(self) -> _Export:
+        """Return the export of the applied state, after beginning it if needed."""
         replica = self._replica
         index = replica.engine.applied_index
-        if index not in self._texts:
+        if index not in self._exports:
             term = replica.journal.term_at(index) or 0
-            records = replica.machine.state.records()
-            self._texts[index] = encode_backup(records, index, term, self._outlet.now_us())
-            while len(self._texts) > MAX_KEPT:
-                del self._texts[next(iter(self._texts))]
-        self._send_piece(order.sender, operation_id, index, self._texts[index], 0)
+            self._exports[index] = _Export(replica.machine.state.records(), index, term, self._outlet.now_us())
+            while len(self._exports) > MAX_KEPT:
+                del self._exports[next(iter(self._exports))]
+            self._continue(self._exports[index])
+        return self._exports[index]
+
+    def _continue(self, export: _Export) -> None:
+        if self._exports.get(export.index) is not export:
+            return
+        export.step()
+        if not export.is_complete:
+            self._outlet.call_later(STEP_PAUSE_US, lambda: self._continue(export))
+            return
+        for operation_id, order in export.readers.items():
+            self._answer(order, operation_id, export)
+
+    def _answer(self, order: Order, operation_id: OperationId, export: _Export) -> None:
+        self._send_piece(order.sender, operation_id, export, 0)
         self._log_read(order)
 
-    def _send_piece(self, sender: Address, operation_id: OperationId, index: int, text: bytes, offset: int) -> None:
+    def _send_piece(self, sender: Address, operation_id: OperationId, export: _Export, offset: int) -> None:
         leader = self._replica.engine.leader
         here = address(self._outlet.node, "master")
         self._outlet.send(
             sender,
             RegistryPiece(
                 operation_id=operation_id,
-                index=index,
-                total_bytes=len(text),
+                index=export.index,
+                total_bytes=len(export.text),
                 offset_bytes=offset,
-                data=text[offset : offset + PIECE_BYTES] if offset >= 0 else b"",
+                data=bytes(export.text[offset : offset + PIECE_BYTES]) if offset >= 0 else b"",
                 leader=here if self._replica.engine.leads else Address(f"tcp://{leader}/master" if leader else ""),
                 silent_ms=self._silent_ms(self._outlet.now_us() / 1_000_000),
             ),

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Iterable
 
 import msgspec
 
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
-from mesos_actor.protocol.ids import Address, Node, address
+from mesos_actor.protocol.ids import Address, Node, OperationId, address
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.raft import (
     MAX_BACKUP_BYTES,
@@ -158,8 +159,10 @@ async def read_registry(client: Client, stale: bool = False) -> RegistryText:
 
 
 async def _first_piece(client: Client, stale: bool) -> tuple[str, RegistryPiece]:
+    ids = defaultdict[Address, OperationId](new_id)  # a retry must not begin a large export again
+
     async def ask(master: Address, wait_s: float) -> Message | None:
-        message = ReadRegistry(new_id(), stale)
+        message = ReadRegistry(ids[master], stale)
         return await client.ask(_registry(name_of(master)), message, message.operation_id, wait_s)
 
     master, answer = await client.first_answer(ask)

@@ -239,3 +239,10 @@ def test_any_damage_is_read_or_refused(damage: Callable[[bytes, random.Random], 
 def test_any_bytes_are_refused(data: bytes) -> None:
     with pytest.raises(InvalidInput):
         decode_backup(data)
+
+
+def test_an_operation_id_may_equal_the_id_of_a_framework_without_one() -> None:
+    first = FrameworkRecord(FrameworkId("c-0000"), FrameworkInfo("f"))
+    records = (CLUSTER, first, FrameworkRecord(FrameworkId("c-0001"), first.info, operation_id=OperationId("c-0000")))
+
+    assert decode_backup(encode_backup(records, 1, 1, 0)).records == records

@@ -21,12 +21,14 @@ import msgspec
 from mesos_actor.isolation.disk.block_device import NoDisk, disk_for
 from mesos_actor.isolation.docker.engine import Engine, EngineError
 from mesos_actor.isolation.docker.spec import (
+    TEAM_LABEL,
     create_parameters,
     mounted_secrets,
     persistent_mounts,
     spec_of,
     volume_error,
 )
+from mesos_actor.isolation.docker.team_share import TeamShare
 from mesos_actor.isolation.images.disk import open_regular
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.output.files import STREAMS, written_bytes
@@ -45,8 +47,6 @@ LOG_DRAIN_S = 5.0
 READ_AGAIN_BYTES = 16 << 20
 """A longer log is not reread after the exit, because the engine would resend all of it."""
 NOBODY = 65_534
-MAX_PULLS = 4
-"""Images fetched at the same time for one team; the others wait."""
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
 
@@ -78,7 +78,7 @@ class ContainerThread:
         name: str,
         sandbox: str,
         tell: Callable[[str, Any], None],
-        pulls: threading.Semaphore,
+        share: TeamShare,
         launch: LaunchContainer | None = None,
         extra: dict[str, str] | None = None,
     ) -> None:
@@ -87,7 +87,8 @@ class ContainerThread:
         self._name = name
         self._sandbox = sandbox
         self._tell = tell
-        self._pulls = pulls
+        self._share = share
+        self._is_paced = False
         self._launch = launch
         self._extra = extra or {}
         #: Set when the launch is cancelled; nothing is started afterwards.
@@ -175,7 +176,7 @@ class ContainerThread:
             return name
         if spec.pull == "never":
             raise LaunchFailed("fetch", f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-        while not self._pulls.acquire(timeout=0.2):
+        while not self._share.pulls.acquire(timeout=0.2):
             self._stop_if_cancelled()
         try:
             self._stop_if_cancelled()
@@ -187,7 +188,7 @@ class ContainerThread:
                 loaded = self._engine.load(file, self.cancelled)
             return name or loaded
         finally:
-            self._pulls.release()
+            self._share.pulls.release()
 
     def _check_volumes(self, parameters: dict[str, Any]) -> None:
         """Resolve symlinks in the volume paths, and reject paths that the operator has not allowed."""
@@ -248,6 +249,7 @@ class ContainerThread:
         if state is None:
             return
         self._tell("started", state)
+        self._is_paced = bool(state.labels.get(TEAM_LABEL))
         logs = [threading.Thread(target=self._copy_log, args=(engine_id, stream), daemon=True) for stream in STREAMS]
         for log in logs:
             log.start()
@@ -313,6 +315,8 @@ class ContainerThread:
                     view = memoryview(new)
                     while view:
                         view = view[file.write(view) :]
+                    if self._is_paced and (pause_s := self._share.pause_s()):
+                        self.closed.wait(pause_s)
 
 
 def rights_of(user: str) -> tuple[int, int, Reader] | None:

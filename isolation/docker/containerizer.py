@@ -11,7 +11,6 @@ grace period, unless `init` is enabled.
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -19,23 +18,19 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.docker.container_thread import (
-    FULL_ERRNOS,
-    MAX_PULLS,
-    ContainerThread,
-    LaunchFailed,
-    WatchOptions,
-)
+from mesos_actor.isolation.docker.container_thread import FULL_ERRNOS, ContainerThread, LaunchFailed, WatchOptions
 from mesos_actor.isolation.docker.engine import Engine, open_engine
 from mesos_actor.isolation.docker.limits import engine_update
 from mesos_actor.isolation.docker.spec import (
     CONTAINER_LABEL,
     FRAMEWORK_LABEL,
+    TEAM_LABEL,
     EngineState,
     agent_key,
     engine_name,
     exited_of,
 )
+from mesos_actor.isolation.docker.team_share import TeamShare
 from mesos_actor.isolation.docker.threads import EngineCalls
 from mesos_actor.isolation.pipeline.answers import NEVER_RAN, NOT_KNOWN, recovered_of
 from mesos_actor.isolation.pipeline.command import CommandError, as_host_user
@@ -127,7 +122,7 @@ class DockerContainerizer:
         self._listed = False
         self._away = ""
         self._waiting: list[Message] = []
-        self._pulls = WeakValueDictionary[str, threading.Semaphore]()
+        self._shares = WeakValueDictionary[str, TeamShare]()
         self._measuring = 0
 
     # -- the port ---------------------------------------------------------------------------------------------------
@@ -231,23 +226,24 @@ class DockerContainerizer:
         if message.executor and self._executor_environment is not None:
             extra = self._executor_environment(container_id)
         self._found.pop(container_id, None)
-        self._begin(container_id, engine_name(self._key, container_id), sandbox, message, extra)
+        self._begin(container_id, engine_name(self._key, container_id), sandbox, message.team, message, extra)
 
     def _begin(
         self,
         container_id: ContainerId,
         name: str,
         sandbox: str,
+        team: str,
         launch: LaunchContainer | None,
         extra: dict[str, str] | None = None,
     ) -> _Container:
-        container = _Container(self._recoveries, launch.team if launch else "")
-        pulls = self._pulls.setdefault(container.team, threading.Semaphore(MAX_PULLS))
+        container = _Container(self._recoveries, team)
+        share = self._shares.setdefault(team, TeamShare())
 
         def tell(kind: str, what: Any) -> None:
             self._calls.on_loop(lambda: self._on_watch(container_id, container, kind, what))
 
-        container.watch = ContainerThread(self._open, self._options, name, sandbox, tell, pulls, launch, extra)
+        container.watch = ContainerThread(self._open, self._options, name, sandbox, tell, share, launch, extra)
         self._containers[container_id] = container
         container.watch.begin()
         return container
@@ -411,7 +407,7 @@ class DockerContainerizer:
         if not wanted or state.has_ended:
             container = self._containers[container_id] = _Container(self._recoveries)
         else:
-            container = self._begin(container_id, state.engine_id, sandbox, None)
+            container = self._begin(container_id, state.engine_id, sandbox, state.labels.get(TEAM_LABEL, ""), None)
         container.state = state
         if not wanted:
             self._make_orphan(container_id, container)

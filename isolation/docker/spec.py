@@ -34,6 +34,8 @@ from mesos_actor.protocol.validation.team_limits import default_pids
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container sees its sandbox (Mesos: the same)."""
 CONTAINER_LABEL, FRAMEWORK_LABEL, AGENT_LABEL = "mesos-actor.container", "mesos-actor.framework", "mesos-actor.agent"
+TEAM_LABEL = "mesos-actor.team"
+"""Empty unless there are several teams. It is always set, because an image could bring its own."""
 MAX_NAME = 63
 _NETWORKS = {"host": "host", "none": "none", "own": "bridge", BRIDGE: "bridge"}
 _UNSAFE = re.compile(r"[^a-zA-Z0-9_.-]").sub
@@ -150,11 +152,7 @@ def create_parameters(
     body: dict[str, Any] = {
         "Image": image,
         "Env": [f"{name}={value}" for name, value in env.items()],
-        "Labels": {
-            CONTAINER_LABEL: launch.container_id,
-            FRAMEWORK_LABEL: launch.framework_id,
-            AGENT_LABEL: key,
-        },
+        "Labels": _labels(launch, key),
         "HostConfig": host,
         "OpenStdin": False,
         "Tty": False,
@@ -180,6 +178,15 @@ def create_parameters(
     if spec.entrypoint is not None:
         body["Entrypoint"] = list(spec.entrypoint) or [""]  # [""] clears the image's entrypoint
     return body
+
+
+def _labels(launch: LaunchContainer, key: str) -> dict[str, str]:
+    return {
+        CONTAINER_LABEL: launch.container_id,
+        FRAMEWORK_LABEL: launch.framework_id,
+        AGENT_LABEL: key,
+        TEAM_LABEL: launch.team if launch.has_rivals else "",
+    }
 
 
 def persistent_mounts(launch: LaunchContainer, sandbox: str) -> list[dict[str, Any]]:

@@ -38,7 +38,12 @@ def test_everything_at_once() -> None:
         "Cmd": ["serve", "-x"],
         "User": "1000:5",
         "Env": ["A=1", "X=extra", "MESOS_SANDBOX=/mnt/mesos/sandbox", "MESOS_CONTAINER_ID=a.1"],
-        "Labels": {"mesos-actor.container": "a.1", "mesos-actor.framework": "f", "mesos-actor.agent": "key"},
+        "Labels": {
+            "mesos-actor.container": "a.1",
+            "mesos-actor.framework": "f",
+            "mesos-actor.agent": "key",
+            "mesos-actor.team": "",
+        },
         "OpenStdin": False,
         "Tty": False,
         "HostConfig": {

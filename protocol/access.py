@@ -20,7 +20,7 @@ from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
-from mesos_actor.protocol.ownership import TRUSTED, may_act_for
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL, TRUSTED, may_act_for
 from mesos_actor.protocol.validation.team_limits import among_teams_error, team_limits_error
 
 RIGHTS = {
@@ -46,6 +46,7 @@ GROUP_PREFIX = "@"
 AGENT_USER = ":agent"
 """In a rule's users: the user of the agent's own process. No Unix user can have this name."""
 DEFAULT_ROLE = "*"
+_NO_CLIENTS = (AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL)
 
 
 class Grant(NamedTuple):
@@ -117,8 +118,8 @@ class Access:
 
     def timed_team(self, principal: str) -> str:
         """The team whose share of the leader's and the gateways' time the principal uses. Empty unless there are
-        several teams, and for a principal without a rule or with the right `all`."""
-        if self.team_count < 2 or principal not in self._grants or self.has(principal, "all"):
+        several teams, and for agents, executors and the right `all`. A key without a rule is a team by itself."""
+        if self.team_count < 2 or self.has(principal, "all") or principal.startswith(_NO_CLIENTS):
             return ""
         return self.home_of(principal)
 

@@ -97,6 +97,13 @@ def test_who_may_do_what_to_a_framework(principal: str, roles: str, expected: st
     assert [action for action, allowed in found.items() if allowed] == expected.split()
 
 
+def test_a_key_without_a_rule_is_paused_like_a_team() -> None:
+    access = Access(AccessTable((rule("ann", roles="ads"), rule("wendy", roles="web")), enforced=True))
+
+    names = ("ann", "eve", "cluster", "agent:h", "executor:c", "")
+    assert [access.timed_team(name) for name in names] == ["@ads", "eve", "", "", "", ""]
+
+
 def test_an_order_that_is_not_listed_needs_all_rights() -> None:
     assert [ACCESS.order_error(name, "NewOrder") is None for name in ("bob", "olga", "cluster")] == [False, True, True]
 

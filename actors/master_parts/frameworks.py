@@ -262,18 +262,28 @@ class Frameworks:
         self.cluster.set_info(framework, record.info)
         framework.recorded_deadline_us = record.deadline_us
         self.cluster.changes.note(("framework", framework.framework_id))
+        self._take_teardowns(ctx, operation)
         for request in operation.requests:
             if isinstance(request.message, Subscribe):
                 self._subscribe_again(ctx, request, replace(request.message, framework_id=record.framework_id))
-            elif isinstance(request.message, Teardown):
-                self.removals.tear_down(ctx, request, request.message)
         busy = self.registry.pending.about(("framework", record.framework_id)) is not None
         if not framework.connected and record.deadline_us == 0 and not busy:
             self._start_failover(ctx, framework)  # it disconnected during the write
 
     @after_refusal(AdmitFramework, UpdateFramework)
     def framework_denied(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
+        if refused.reason in ("full", "invalid"):
+            self._take_teardowns(ctx, operation)
         return self.removals.told_unknown(ctx, operation, refused)
+
+    def _take_teardowns(self, ctx: Context, operation: Operation) -> None:
+        """Propose the teardowns that have waited for an update, before the framework can begin another."""
+        waiting, operation.requests = operation.requests, []
+        for request in waiting:
+            if isinstance(request.message, Teardown):
+                self.removals.tear_down(ctx, request, request.message)
+            else:
+                operation.requests.append(request)
 
     def _connect(self, ctx: Context, sender: Address, message: Subscribe, framework: FrameworkEntry) -> None:
         """Connect the framework at `sender`. Any previous connection ends, and its offers are rescinded and made again.

@@ -7,17 +7,19 @@ join that operation and are answered when it completes.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 
 import msgspec
 
 from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.registry import AppendAudit, Command
+from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 
 MAX_REQUESTS = 16
-"""Limit on requests waiting for one operation. Beyond it the oldest is dropped, and its sender retries."""
+"""Limit on requests waiting for one operation. Beyond it the oldest is dropped, and its sender retries. Teardowns go
+last, or a framework could keep displacing an operator's."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -89,13 +91,14 @@ class Pending:
         command: Command,
         now_us: int,
         principal: Principal = LOCAL,
+        team: Sequence[Principal] = (),
     ) -> Operation | None:
-        """Create an operation for a subject that has none. Returns None if the table is full; one client may use at
-        most half of it."""
+        """Create an operation for a subject that has none. Returns None if the table is full; one client, or the
+        principals of its `team` together, may use at most half of it."""
         assert subject not in self._by_subject
-        if len(self._by_id) >= self.limit or (
-            principal not in TRUSTED and self._of_principal[principal] >= max(1, self.limit // 2)
-        ):
+        count, half = len(self._by_id), max(1, self.limit // 2)
+        own = (self._of_principal[name] for name in team or (principal,))
+        if count >= self.limit or (count >= half and principal not in TRUSTED and sum(own) >= half):
             return None
         operation = Operation(subject, operation_id, command, now_us + self.deadline_us)
         operation.principal = principal
@@ -109,7 +112,9 @@ class Pending:
         """Add a request to the operation, replacing an earlier one from the same sender."""
         kind = type(request.message)
         kept = [r for r in operation.requests if r.sender != request.sender or type(r.message) is not kind]
-        operation.requests = [*kept, request][-MAX_REQUESTS:]
+        operation.requests = [*kept, request]
+        if len(operation.requests) > MAX_REQUESTS:
+            operation.requests.remove(min(operation.requests, key=lambda one: isinstance(one.message, Teardown)))
         self._by_node.setdefault(node_of(request.sender), {})[operation] = None
 
     def all(self) -> list[Operation]:

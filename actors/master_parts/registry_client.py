@@ -88,7 +88,8 @@ class RegistryClient:
             self.proposals += 1
             operation_id = OperationId(f"{self.term.master_id}-P{self.proposals}")
             principal = LOCAL if request is None else request.principal
-            operation = self.pending.open(subject, operation_id, command, ctx.now_us, principal)
+            team = self.cluster.access.teammates(principal)
+            operation = self.pending.open(subject, operation_id, command, ctx.now_us, principal, team)
             if operation is None:
                 if request is not None:
                     text = f"{len(self.pending)} operations wait for the registry, the most that may; ask again"

@@ -122,7 +122,7 @@ class Agent(Actor):
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
-        self.access = AgentAccess(self.workload.access)
+        self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
         self.lending = Oversubscription(settings, self.workload, self.questions, self.tasks, self._tell_conditions)
         self._ending = ""
         self._polls_left = 0

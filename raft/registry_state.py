@@ -69,7 +69,7 @@ MAX_REMOVED_FRAMEWORKS = 10_000
 MAX_WEIGHTS = 10_000
 """Roles with a weight; when full, a new one is refused."""
 MAX_SECRETS = 500
-"""Secrets that one principal has set last."""
+"""Secrets that the principals of one team have set last."""
 MAX_WEIGHT_MILLI = 1_000_000_000
 
 _GROWING = (AdmitAgent, UpdateAgent, AdmitFramework, SetWeight)
@@ -416,18 +416,17 @@ def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: Append
 
 def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecret) -> Applied | NotApplied:
     records: dict[str, SecretRecord] = state.tables[SecretRecord]
-    before, record = (
-        records.get(command.path),
-        SecretRecord(command.path, command.sealed, command.principal, command.now_us),
-    )
+    before, team = records.get(command.path), set(state.access.teammates(Principal(command.principal)))
+    record = SecretRecord(command.path, command.sealed, command.principal, command.now_us)
     if before is None and (command.replaces or not command.sealed):
         return NotApplied("invalid", f"There is no secret {command.path!r}; see: mesos-actor secret list")
     if before is not None and not command.sealed:
         return Applied((), (state.drop_secret(before),))
     if before is not None and command.replaces:
         record = msgspec.structs.replace(before, sealed=command.sealed) if before.sealed == command.replaces else before
-    elif sum(one.principal == record.principal and one is not before for one in records.values()) >= MAX_SECRETS:
-        return NotApplied("full", f"'{record.principal}' has set {MAX_SECRETS} secrets, the most it may; remove some")
+    elif sum(one.principal in team and one is not before for one in records.values()) >= MAX_SECRETS:
+        holder = state.access.holder_text(record.principal)
+        return NotApplied("full", f"{holder} has set {MAX_SECRETS} secrets, the most it may; remove some")
     if problem := state.room_error(record):
         return NotApplied("full", problem)
     state.put(record)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.settings import AgentSettings
@@ -46,10 +46,11 @@ def closed_ports(owner: str, access: Access, settings: AgentSettings, node: Node
 
 
 class AgentAccess:
-    """A part of the agent that keeps `access` equal to the leader's."""
+    """A part of the agent that keeps `access` equal to the leader's. `on_change` is called after each change."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: Access, on_change: Callable[[Context], None]) -> None:
         self._access = access
+        self._on_change = on_change
 
     def restore(self, record: object) -> None:
         """Load the agent's record under ACCESS_KEY, if it has one."""
@@ -62,6 +63,7 @@ class AgentAccess:
             self._access.load(table)
             ctx.persist(ACCESS_KEY, AccessRecord(table) if table.enforced else None)
             ctx.log("access_table_changed", enforced=table.enforced, rules=len(table.rules))
+            self._on_change(ctx)
 
     @handles(UpdateAccess, sender=Sender.LEADER)
     def on_update_access(self, ctx: Context, _sender: Address, message: UpdateAccess) -> None:

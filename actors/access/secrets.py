@@ -64,7 +64,11 @@ class Secrets:
         for key in committed.removed:
             if key.startswith("secret/"):
                 self.store.records.pop(key.removeprefix("secret/"), None)
-        self.store.records |= {one.path: one for one in committed.records if isinstance(one, SecretRecord)}
+        for record in committed.records:
+            if isinstance(record, SecretRecord):
+                self.store.records[record.path] = record
+                if self.store.key_of(record) in self.store.keys()[1:]:  # a rotation began during the write
+                    self._unchecked.append(record.path)
         self.registry.answer_done(ctx, operation)
         if self._unchecked:
             self.timers.reset(ctx, "reseal", 0)

@@ -88,6 +88,7 @@ class ExecSession(msgspec.Struct):
     """The client that started it."""
     account: Principal
     """The principal whose limit the session counts against: the client, or for an executor its framework's."""
+    container_id: ContainerId
     attached_to: ContainerId | None = None
     """None: the session runs a command of its own."""
     is_read: bool = True
@@ -177,13 +178,12 @@ class ExecSessions:
             return session
         entry = self._entered(ctx, principal, source, request)
         launch, owner = self.launch_of(entry), self._workload.frameworks[entry.framework_id].info.principal
-        session = ExecSession(principal, owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal)
+        if problem := self._access_error(principal, entry):
+            raise ExecRefused("unauthorized", problem)
+        account = owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal
+        session = ExecSession(principal, account, entry.container_id)
         order: SpawnExec | OpenAttachment
         if isinstance(request, StartExec):
-            # A task may be older than the access table, or than the loss of its user.
-            problem = self._workload.access.user_error(owner, launch.command.user or AGENT_USER)
-            if problem and principal == owner:
-                raise ExecRefused("unauthorized", problem)
             if nested_id:
                 _check_not_docker(launch)
             order = SpawnExec(
@@ -212,6 +212,24 @@ class ExecSessions:
             ctx.set_timer(START_TIMER + request.session, delay_us)
         self._ask(ctx, session, order, then)
         return session
+
+    def _access_error(self, principal: Principal, entry: TaskRun | Executor) -> str | None:
+        """Why the principal may not have a session in the container, or None. The container may be older than the
+        access table, or than its owner's loss of its role or user."""
+        access, info = self._workload.access, self._workload.frameworks[entry.framework_id].info
+        if principal == info.principal:
+            user = self.launch_of(entry).command.user or AGENT_USER
+            return access.user_error(principal, user) or access.roles_error(principal, (entry.role,))
+        if principal.startswith(EXECUTOR_PRINCIPAL) or access.may(principal, "exec", info):
+            return None
+        return f"Principal '{principal}' no longer has the right 'exec' for this task"
+
+    def follow_access(self, ctx: Context) -> None:
+        """End the sessions that a new access table does not allow."""
+        for name, session in list(self._running.items()):
+            entry = self._workload.containers.get(session.container_id)
+            if entry is not None and (problem := self._access_error(session.principal, entry)):
+                self._end(ctx, ExecResult(NO_ID, name, error=problem))
 
     def _start_delay_us(self, account: Principal, now_us: int) -> int:
         """Count a start, and return how long it must wait, if that is positive."""

@@ -114,10 +114,14 @@ def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sou
     def is_operators(source: Source) -> bool:
         return access.has(source[0].info.principal, "all")
 
+    def is_entitled(source: Source) -> bool:
+        return access.roles_error(source[0].info.principal, source[0].info.roles[:1]) is None
+
     found = _named(viewer, cluster, wanted)
     if ending:
         qualified = list(filter(is_in_role, _named(viewer, cluster, wanted.removesuffix(ending))))
         found = qualified or [source for source in found if is_in_role(source) or is_operators(source)]
+        found = list(filter(is_entitled, found)) or found  # a former member's framework keeps its role
     is_disputed = len({access.home_of(source[0].info.principal) for source in found}) > 1
     return list(filter(is_operators, found)) if is_disputed else found
 

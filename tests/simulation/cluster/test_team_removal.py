@@ -1,0 +1,207 @@
+"""A team cannot outlast an operator's orders: a teardown, a forced drain, an export, a new table or key."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import command_task, executor_task
+from mesos_actor.actors.master_parts.membership import drains
+from mesos_actor.actors.master_parts.proposals import MAX_REQUESTS
+from mesos_actor.protocol.ids import Address, OperationId, Role, TaskId
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Query
+from mesos_actor.protocol.messages.exec_sessions import StartExec
+from mesos_actor.protocol.messages.raft import ReadRegistry, RegistryPiece
+from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
+from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.raft import operator_requests, registry_state
+from mesos_actor.raft.backup import decode_backup
+from mesos_actor.testing import SimCluster, cluster
+from tests.actors.agent_api.http_scene import Owner
+from tests.actors.agent_parts.test_team_shares import SMALL, Sender
+from tests.actors.job_cluster import submit
+from tests.protocol.test_access import rule
+from tests.simulation.checks.test_starvation import among_teams, set_teams
+from tests.simulation.cluster.test_drains import drain
+from tests.simulation.cluster.test_teams import ID, ask, rows, task_of, teams
+from tests.simulation.workloads import worker
+
+YEAR_MS = 365 * 24 * 3_600_000
+ALICE_MOVES = (
+    rule("@ads", members="bob", users="ads", roles="ads"),
+    rule("@web", members="wendy alice", users="web ads", roles="web"),
+)
+
+
+def change_table(sim: SimCluster, *rules: AccessRule) -> None:
+    assert ask(sim, "cluster", ChangeAccess(OperationId(f"table{sim.now_s}"), rules)).ok
+    sim.run(0.1)
+
+
+def tell(sim: SimCluster, principal: str, *messages: Message) -> None:
+    """Send messages to the leader from a new address, and let them arrive."""
+    host = sim.world.add_host(f"sender{len(sim.world.hosts)}", principal=principal)
+    leader = next(one for one in sim.masters if one.leads)
+    host.spawn("sender", partial(Sender, leader.address, messages)).start()
+    sim.run(0.005)
+
+
+def delay_commits(sim: SimCluster) -> None:
+    for follower in (one for one in sim.masters if not one.leads):
+        follower.host.pause(300_000)
+
+
+def secret(name: str, role: str = "lab") -> PutSecret:
+    return PutSecret(OperationId(name), Role(role), SecretValue(name, b"x"))
+
+
+def three_masters(**settings: int) -> SimCluster:
+    sim = cluster(agents=0, masters=3, master=settings)
+    set_teams(sim)
+    return sim
+
+
+@pytest.mark.parametrize(("count", "label_chars"), [(2 * MAX_REQUESTS, 0), (0, 9_000)], ids=["displaced", "refused"])
+def test_updates_of_a_framework_do_not_prevent_its_teardown(count: int, label_chars: int) -> None:
+    sim = three_masters(max_registry_bytes_per_principal=8_000)
+    info = FrameworkInfo("f", roles=(Role("lab"),), failover_timeout_ms=YEAR_MS)
+    name = ask(sim, "eve", Subscribe(info, operation_id=ID)).framework_id
+    delay_commits(sim)
+
+    tell(sim, "eve", Subscribe(replace(info, labels={"x": "x" * label_chars}), name))
+    tell(sim, "cluster", Teardown(name, operation_id=ID))
+    for _ in range(count):
+        tell(sim, "eve", Subscribe(info, name))
+    sim.run(0.5)
+
+    assert name in sim.leader.cluster.removed
+
+
+class Stubborn(Executor):
+    def on_launch(self, task: Task) -> None:
+        self.update(task.task_id, TaskState.RUNNING)
+
+    def on_kill(self, task_id: TaskId, grace_s: float) -> None:
+        """Keep the task."""
+
+
+class Deaf(Owner):
+    manual_acknowledge = True
+
+
+SLEEP = replace(command_task("t", ["sleep", "999"], SMALL), shutdown_delay_ms=600_000)
+KEPT = executor_task("t", replace(worker("w"), resources=SMALL, shutdown_grace_ms=YEAR_MS), SMALL)
+
+
+@pytest.mark.parametrize(
+    ("kind", "task", "max_grace_ms", "principal"),
+    [(Owner, KEPT, 2_000, "eve"), (Owner, SLEEP, -1, "eve"), (Deaf, SLEEP, 2_000, "eve"), (Owner, KEPT, 0, "cluster")],
+)
+def test_a_forced_drain_waits_for_a_team_only_for_its_grace_period(
+    monkeypatch: pytest.MonkeyPatch, kind: type[Owner], task: Task, max_grace_ms: int, principal: str
+) -> None:
+    monkeypatch.setattr(drains, "TEAM_GRACE_MS", 2_000)
+    sim = among_teams(1)
+    sim.add_executor("w", Stubborn)
+    owner = kind([task])
+    owner.roles = ("lab",)
+    sim.add_framework(lambda: owner, principal=principal)
+    sim.run(2)
+
+    drain(sim, force=True, mark_gone=True, max_grace_ms=max_grace_ms)
+    sim.run(6)
+    assert sim.agents[0].running()
+    sim.run(3)
+    assert bool(sim.leader.cluster.agents) == (principal == "cluster")
+
+
+def test_sessions_end_with_the_right_to_them() -> None:
+    sim = teams()
+    change_table(sim, rule("olga", rights="view exec"), rule("oscar", rights="view exec"))
+    task = task_of(sim, "ads")
+    (agent,) = (one for one in sim.agents if one.agent_id == task.agent_id)
+
+    def start(principal: str, name: str) -> Any:
+        request = StartExec(ID, name, task.container_id, Command(("cat",), input=True))
+        return ask(sim, principal, request, sim.leader.cluster.agents[task.agent_id].address)
+
+    for principal in ("alice", "olga", "oscar"):
+        assert not start(principal, principal).error
+    change_table(sim, *ALICE_MOVES, rule("olga", rights="view"))
+
+    port: Any = agent.host.port("exec")
+    assert list(port.sessions) == ["oscar"]
+    assert "may not use the role 'ads'" in start("alice", "again").text
+
+
+def test_a_former_member_does_not_dispute_her_old_teams_names() -> None:
+    sim, spec = teams(), {"command": ["sleep", "900"], "cpus": "0.1", "role": "ads"}
+    own = submit(sim, "service", spec | {"name": "db"}, "bob")
+    info = FrameworkInfo("db", roles=(Role("ads"),), labels={"mesos-actor/kind": "service"})
+    assert ask(sim, "alice", Subscribe(info, operation_id=ID)).framework_id
+    change_table(sim, *ALICE_MOVES)
+    sim.run(2)
+
+    found = map(json.loads, ask(sim, "bob", Query(ID, "endpoints", {"service": "db.ads"})).rows)
+    assert [row["framework_id"] for row in found if row["kind"] == "endpoint"] == [own]
+
+
+def test_a_secret_that_is_written_as_a_rotation_begins_gets_the_new_key() -> None:
+    sim = three_masters()
+    delay_commits(sim)
+    tell(sim, "eve", secret("late"))
+    sim.cluster_keys.insert(0, b"the next key")
+    sim.run(1)
+
+    assert [row["key"] for row in rows(sim, "eve", "secrets")] == ["current"]
+
+
+def test_a_teams_keys_share_the_bound_on_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry_state, "MAX_SECRETS", 1)
+    sim = among_teams(0)
+    orders = (("eve", secret("a")), ("mallory", secret("b")), ("mallory", secret("a")), ("ann", secret("c", "ads")))
+
+    assert [ask(sim, *one).reason for one in orders] == ["", "full", "", ""]
+
+
+def test_a_teams_keys_share_their_half_of_the_pending_writes() -> None:
+    sim = three_masters(max_pending_operations=20)
+    delay_commits(sim)
+    for principal in ("eve", "mallory"):
+        tell(sim, principal, *(secret(f"{principal}{number}") for number in range(10)))
+
+    assert ask(sim, "ann", secret("a", "ads")).ok
+
+
+def test_a_large_export_takes_several_turns_and_a_retry_gets_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(operator_requests, "STEP_BYTES", 1)
+    monkeypatch.setattr(operator_requests, "STEP_PAUSE_US", 50_000)
+    sim, pieces = among_teams(0), list[Any]()
+    sim.world.listen(RegistryPiece, lambda _host, piece: pieces.append(piece))
+
+    class Reader(Actor):
+        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+            if isinstance(message, ReadRegistry):
+                ctx.send(sim.masters[0].host.address("registry"), message)
+
+    reader = sim.world.add_host("reader", principal="cluster").spawn("reader", Reader).start()
+    reader.post("reader", ReadRegistry(ID))
+    sim.run(0.05)
+
+    assert ask(sim, "eve", secret("a")).ok and not pieces
+    sim.run(2)
+    reader.post("reader", ReadRegistry(ID))
+    sim.run(0.1)
+
+    first, again = pieces
+    assert first.data == again.data and decode_backup(first.data).index < sim.masters[0].replica.engine.applied_index

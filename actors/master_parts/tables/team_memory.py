@@ -130,6 +130,7 @@ class TeamMemory:
             return
         access = self._tables.access
         team, size_bytes = access.home_of(owner), _task_bytes(added) if isinstance(added, TaskEntry) else _bytes(added)
+        self._tables.changes.ended_bytes += size_bytes
         self._past_bytes[team] = self._past_bytes.get(team, limit_bytes) + size_bytes
         if self._past_bytes[team] <= limit_bytes:
             return

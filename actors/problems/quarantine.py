@@ -22,6 +22,7 @@ from mesos_actor.actors.problems.suspects import (
     Blame,
     Failure,
     Suspect,
+    essentials,
     hosts_at_fault,
     quick_failure_us,
     successes,
@@ -89,7 +90,7 @@ class Quarantine:
         tally = self._tallies.setdefault(task.framework_id, _Tally())
         if len(suspect.streak) >= MAX_STREAK and (evicted := self._uncount(suspect.streak.popleft())):
             evicted.total -= 1
-        suspect.streak.append(Failure(task, framework, duration_us))
+        suspect.streak.append(Failure(essentials(task), framework, duration_us))
         suspect.last_us = tally.last_us = ctx.now_us
         tally.total += 1
         tally.streaks[task.agent_id] += 1

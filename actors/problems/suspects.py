@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from copy import copy
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import NamedTuple
@@ -14,6 +15,7 @@ from typing import NamedTuple
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
 from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.messages.values import TaskSummary
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.task_state import Reason, TaskState
 
@@ -78,6 +80,14 @@ class Suspect:
         teams = {blame.failure.task.role.partition("/")[0] for blame in self.blames.values()}
         is_one_team = len(set(owners)) == 1 or (len(teams) == 1 and "*" not in teams)
         return len(owners) > 1 and (not is_one_team or not TRUSTED.isdisjoint(owners))
+
+
+def essentials(task: TaskEntry) -> TaskEntry:
+    """Return a copy of a failed task without what can be large. No team's bound counts the tasks in streaks."""
+    kept = copy(task)
+    kept.summary, kept.waiting, kept.queue, kept.gang = TaskSummary(), [], (), ()
+    kept.history = [task.history[0], task.history[-1]]
+    return kept
 
 
 def quick_failure_us(task: TaskEntry) -> int | None:

@@ -240,7 +240,11 @@ class ClusterState:
             teams = (self.access.home_of(one.info.principal) for one in self.completed)
             (at,) = evicted(list(teams), 1) if self.access.enforced else (0,)
             self.changes.note(("framework", self.completed[at].framework_id))
+            if self.access.enforced:
+                self.completed[at].shrink()
             del self.completed[at]
+        elif self.access.enforced and not self.completed.maxlen:
+            entry.shrink()
         self.completed.append(entry)
         self.flush()
         self.allocator.remove_framework(entry.framework_id)

@@ -405,6 +405,14 @@ class FrameworkEntry:
         #: until when `why` says that protected tasks keep its guarantee from preempting; each such plan renews it
         self.meets_protection_until_us = 0
 
+    def shrink(self) -> None:
+        """Free all but the name and the owner. A host's streak of failures can outlive the leader's memory of it."""
+        self.info = FrameworkInfo(self.info.name, principal=self.info.principal)
+        self.suppressed, self.demands, self.progress = (), (), None
+        self.completed.clear()
+        self.refusals.clear()
+        self.declines.clear()
+
     @property
     def wants_gang(self) -> bool:
         """Whether it has declared a gang, whose offers are of use only together."""

@@ -21,6 +21,7 @@ from mesos_actor.testing import SimCluster, cluster
 from tests.actors.job_cluster import ask, outcome, submit
 from tests.actors.problems.test_listing import rows, titles
 from tests.protocol.test_access import rule
+from tests.simulation.checks.test_starvation import set_teams
 
 FAILS, WORKS = Run(duration_us=150_000, exit_status=1), Run(duration_us=3_000_000)
 
@@ -166,3 +167,16 @@ def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, owner: Any, nam
     with pytest.raises(InvariantViolation, match=text):
         hosts.batch("work", "eve", constraints=["hostname==host2"] if name == "hosts_at_fault" else [])
         hosts.sim.run(10)
+
+
+@pytest.mark.parametrize("remembered", [0, 1])
+def test_a_streak_keeps_nothing_large_of_a_teams_forgotten_framework(remembered: int) -> None:
+    sim = cluster(agents=1, runs=lambda _: FAILS, master={"max_completed_frameworks": remembered})
+    set_teams(sim)
+    for _ in range(2):
+        spec = {"name": "b", "role": "lab", "task": [{"name": "t", "command": ["x"]}]}
+        outcome(sim, submit(sim, "batch", spec, "eve"))
+
+    (suspect,) = sim.leader.cluster.suspects.values()
+    task, framework, _ = suspect.streak[0]
+    assert not (task.summary.name or framework.completed or framework.info.labels)

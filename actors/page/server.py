@@ -45,7 +45,11 @@ MAX_QUERY_CHARS = 2_000
 ROWS_PER_TILE, ROWS_PER_REQUEST = 10, 1_000
 """The cost of encoding a tile anew, and of the tick that a request causes, in scanned rows."""
 ROWS_PER_READ, BYTES_PER_ROW = 100, 64
-"""The cost of a task's output, which counts only among several teams."""
+"""The cost of reading a task's output, and of encoding that or a view. These count only among several teams."""
+SENT_BYTES_PER_ROW, ROWS_PER_STREAM = 256, 30
+"""Likewise, the cost of sending a view, and of an open page in a tick."""
+MAX_TEAM_BYTES = 32 << 20
+"""Among several teams, a team whose open views take more than this gets no further one."""
 VIEW_ROWS_PER_S = 25_000
 """A view that scans more rows than this is rebuilt less often than once a second."""
 MEDIA_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -58,6 +62,7 @@ HEADERS = (
     ("Referrer-Policy", "no-referrer"),
     ("X-Content-Type-Options", "nosniff"),
 )
+_TOO_LARGE = {"view": b'{"failure":"The open pages of your team are too large together. Close some."}'}
 _STREAM = (("Content-Type", "text/event-stream"), ("X-Accel-Buffering", "no"), *HEADERS)
 
 ViewKey = tuple[str, tuple[tuple[str, str], ...]]
@@ -71,7 +76,8 @@ class _Stream:
     cursor: str
     """The state of the tiles that the browser has."""
     once: bool
-    sent: dict[str, bytes] = field(default_factory=dict)
+    sent: dict[str, int] = field(default_factory=dict)
+    """The hash of each part that the browser has. The parts themselves could take gigabytes."""
     output: OutputReader | None = None
 
 
@@ -83,6 +89,12 @@ class _Built:
     due_us: int = 0
     task_number: int = -1
     """In the view of a task: its number in the mirror."""
+    team: str = ""
+    """Among several teams, the one that has paid for it."""
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(map(len, self.parts.values()))
 
 
 def event(name: str, data: bytes) -> bytes:
@@ -106,6 +118,8 @@ class Page:
         self._tiles, self._usage = Tiles(), Usage()
         self._built: dict[ViewKey, _Built] = {}
         self._budget, self._ticked_us = Budget(), 0
+        self._sending = Budget()
+        """Separate, so that building views cannot keep them from being sent."""
         self._led_us = 0
         """When the mirror last had a leader."""
         self.routes = {
@@ -162,7 +176,8 @@ class Page:
         if not once:
             ctx.send(HTTP, HttpResponse(request.exchange, 200, _STREAM, more=True))
         if len(self.streams) == 1 or self._budget.allows(home_of(request.principal), ctx.now_us):
-            self._budget.spend(home_of(request.principal), ROWS_PER_REQUEST, ctx.now_us)
+            more = ROWS_PER_STREAM * own if self._feed.mirror.access.timed_team(request.principal) else 0
+            self._budget.spend(home_of(request.principal), ROWS_PER_REQUEST + more, ctx.now_us)
             self._wake(ctx)
 
     def _wake(self, ctx: Context) -> None:
@@ -247,26 +262,52 @@ class Page:
             for key in self._keys(stream):
                 readers.setdefault(key, []).append(stream)
         self._built = {key: self._built.get(key) or _Built() for key in readers}
-        home_of = self._feed.mirror.access.home_of
+        kept_bytes = Counter[str]()
+        for built in self._built.values():
+            kept_bytes[built.team] += built.size_bytes
         for key, built in sorted(self._built.items(), key=lambda pair: pair[1].due_us):
-            payers = (
-                one for one in readers[key] if not key[1] or self._budget.allows(home_of(one.principal), ctx.now_us)
-            )
+            payers = (one for one in readers[key] if not key[1] or self._allows(ctx, self._budget, one))
             if built.due_us > ctx.now_us or (payer := next(payers, None)) is None:
                 continue
-            scene = Scene(self._sight(payer), self._tiles, self._usage, self.polls, ctx.now_us)
-            parts = _view(ctx, scene, payer.query) if key[1] else summary(scene)
-            built.parts = {name: msgspec.json.encode(part) for name, part in parts.items()}
-            built.task_number = (parts.get("view", {}).get("task") or {}).get("number", -1)
-            pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
-            # Until the leader has answered the poll, cheap views are built again at once.
-            built.due_us = ctx.now_us + pause_us - (0 if self.polls.is_fresh(ctx.now_us) else SECOND_US)
-            self._budget.spend(home_of(payer.principal), scene.scanned, ctx.now_us)
+            kept_bytes[built.team] -= built.size_bytes
+            built.team = self._feed.mirror.access.timed_team(payer.principal)
+            if key[1] and built.team and kept_bytes[built.team] > MAX_TEAM_BYTES:
+                built.parts, built.due_us, built.task_number = _TOO_LARGE, ctx.now_us + SECOND_US, -1
+            else:
+                self._rebuild(ctx, built, payer, is_view=bool(key[1]))
+            kept_bytes[built.team] += built.size_bytes
+
+    def _rebuild(self, ctx: Context, built: _Built, payer: _Stream, is_view: bool) -> None:
+        state = self._feed.mirror.state
+        scene = Scene(self._sight(payer), self._tiles, self._usage, self.polls, ctx.now_us)
+        parts = _view(ctx, scene, payer.query) if is_view else summary(scene)
+        built.parts = {name: msgspec.json.encode(part) for name, part in parts.items()}
+        built.task_number = (parts.get("view", {}).get("task") or {}).get("number", -1)
+        pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
+        # Until the leader has answered the poll, cheap views are built again at once.
+        built.due_us = ctx.now_us + pause_us - (0 if self.polls.is_fresh(ctx.now_us) else SECOND_US)
+        more = built.size_bytes // BYTES_PER_ROW + len(state.frameworks) * is_view if built.team else 0
+        self._budget.spend(state.access.home_of(payer.principal), scene.scanned + more, ctx.now_us)
+
+    def _allows(self, ctx: Context, budget: Budget, stream: _Stream) -> bool:
+        access = self._feed.mirror.access
+        team = access.timed_team(stream.principal)
+        is_turn_over = bool(team) and budget.is_turn_over(team, ctx.now_us)
+        return not is_turn_over and budget.allows(access.home_of(stream.principal), ctx.now_us)
+
+    def _pay_for_sending(self, ctx: Context, stream: _Stream, size_bytes: int) -> bool:
+        """Return whether the stream may be sent this much now, and if so count it."""
+        if team := self._feed.mirror.access.timed_team(stream.principal):
+            if not self._allows(ctx, self._sending, stream):
+                return False
+            self._sending.spend(team, size_bytes // SENT_BYTES_PER_ROW, ctx.now_us)
+        return True
 
     def _answer_once(self, ctx: Context, exchange: int, stream: _Stream) -> None:
-        if parts := self._built[self._keys(stream)[1]].parts:
+        built = self._built[self._keys(stream)[1]]
+        if built.parts and self._pay_for_sending(ctx, stream, built.size_bytes):
             del self.streams[exchange]
-            body = msgspec.json.encode({name: msgspec.Raw(data) for name, data in parts.items()})
+            body = msgspec.json.encode({name: msgspec.Raw(data) for name, data in built.parts.items()})
             ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", JSON), *HEADERS), body))
 
     def _news(self, ctx: Context, exchange: int, stream: _Stream, hosts: dict[tuple[str, str], bytes]) -> list[bytes]:
@@ -284,8 +325,8 @@ class Page:
         rights = {"rights": msgspec.json.encode(self._actions.rights(stream.principal))}
         for parts in (rights, *(self._built[key].parts for key in self._keys(stream))):
             for name, data in parts.items():
-                if stream.sent.get(name) != data:
-                    stream.sent[name] = data
+                if stream.sent.get(name) != hash(data) and self._pay_for_sending(ctx, stream, len(data)):
+                    stream.sent[name] = hash(data)
                     chunks.append(event(name, data))
         task = sight.state.tasks.get(self._built[self._keys(stream)[1]].task_number)
         # A new leader numbers the tasks anew, so the number of the last view can be another task's.

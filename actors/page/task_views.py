@@ -87,7 +87,7 @@ def matching(scene: Scene, text: str) -> list[TaskRow]:
     found = [task for framework in scene.sight.frameworks() for task in tasks_of(framework)]
     scene.scanned += len(found) // 4
     for word in text.lower().split()[:MAX_WORDS]:
-        scene.scanned += len(found)
+        scene.scanned += len(found) + len(scene.sight.state.frameworks) + len(scene.sight.state.agents) // 4
         found = list(filter(_test(scene.sight, word), found))
     return found
 

@@ -319,6 +319,41 @@ def test_a_principal_with_costly_views_delays_only_its_own(monkeypatch: pytest.M
     assert 5 <= sum("view" in page.read() for page in flood) <= 8
 
 
+def large_pages(monkeypatch: pytest.MonkeyPatch, queries: str) -> tuple[SimCluster, list[SimPage]]:
+    """Ann's pages, one for each letter. Building or sending one takes all that her team may spend in a turn."""
+    monkeypatch.setattr(budget, "ROWS_PER_TURN", 4_000)
+    monkeypatch.setattr(server.Page, "_wake", lambda self, ctx: ctx.set_timer("page", server.TICK_US))
+    monkeypatch.setitem(views.VIEWS, "search", lambda scene, query: {"view": {"text": "x" * (1 << 20)}})
+    sim = cluster(1)
+    make_teams(sim)
+    gateway = page_server(sim, "gateway")
+    sim.run(1)
+    return sim, [SimPage(gateway, "ann", view="search", q=letter) for letter in queries]
+
+
+def test_a_team_is_sent_only_so_much_in_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, (page,) = large_pages(monkeypatch, "a")
+    answers = [page.server.request("/page/view?view=search&q=a", b"", {}, "ann", "GET") for _ in range(2)]
+    counts = []
+    for _ in range(4):
+        sim.run(0.26)
+        counts.append(("view" in page.read()) + sum(one.status == 200 for one in answers))
+
+    assert counts == [1, 2, 3, 3]
+
+
+def test_a_teams_large_views_are_built_in_turns_and_up_to_a_total_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "MAX_TEAM_BYTES", 2 << 20)
+    monkeypatch.setattr(server, "SENT_BYTES_PER_ROW", 1 << 20)
+    sim, pages = large_pages(monkeypatch, "abc")
+    sim.run(0.3)
+    assert sum("view" in page.read() for page in pages) == 1
+
+    other = SimPage(pages[0].server, "bob", view="search", q="a")
+    sim.run(2)
+    assert [list(page.read()["view"]) for page in (*pages, other)] == [["text"], ["text"], ["failure"], ["text"]]
+
+
 def test_hidden_volumes_are_not_in_a_clients_feed_or_on_the_hosts_page() -> None:
     sim = cluster(1, resources="cpus:4;mem:1024;disk:1000")
     make_teams(sim)

@@ -7,6 +7,7 @@ written are counted in `lost`.
 
 from __future__ import annotations
 
+import string
 import sys
 import time
 import traceback
@@ -132,14 +133,16 @@ class Log:
         self, now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any]
     ) -> None:
         """Write the line, unless its event has reached BURST_OF_KIND."""
-        # One principal's flood must not keep another's audit lines out of the log.
-        key = (level, event, f"{actor} {fields.get('principal')}" if event == "order" else actor)
+        # Numbered actors count as one, because a client can start any number. One principal's flood must not keep
+        # another's audit lines out of the log.
+        family = actor.rstrip(string.digits)
+        key = (level, event, f"{family} {fields.get('principal')}" if event == "order" else family)
         kind = self._kinds.get(key)
         if kind is not None and now_s >= kind.until_s:
             self._tell_kind(self._kinds.pop(key))
             kind = None
         if kind is None:
-            kind = self._kinds[key] = _Seen(now_s + WINDOW_S, level, event, actor)
+            kind = self._kinds[key] = _Seen(now_s + WINDOW_S, level, event, family)
         kind.count += 1
         if kind.count <= BURST_OF_KIND:
             self._write(now_s, level, event, actor, cause, fields)

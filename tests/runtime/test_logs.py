@@ -183,3 +183,12 @@ def test_a_flood_of_orders_leaves_out_only_its_principals_lines() -> None:
     log.event("info", "order", {"principal": "ann"})
 
     assert [stream.getvalue().count(name) for name in ("eve", "ann")] == [BURST_OF_KIND, 1]
+
+
+def test_numbered_actors_share_the_limit_of_an_event() -> None:
+    log, stream, _ = written()
+    for number in range(BURST_OF_KIND + 1):
+        log.event("info", "refused", actor=f"http-framework-{number}")
+    log.event("info", "refused", actor="master")
+
+    assert [stream.getvalue().count(name) for name in ("http-framework", "master")] == [BURST_OF_KIND, 1]

@@ -1,9 +1,14 @@
-"""Event streams of the operator API (SUBSCRIBE). Each event is encoded once for all subscribers."""
+"""Event streams of the operator API (SUBSCRIBE). Each event is encoded once for all subscribers that see the same.
+
+Among several teams, events are encoded in slices, for which the teams of the streams take turns.
+"""
 
 from __future__ import annotations
 
-from collections import Counter
+import math
+from collections import Counter, deque
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from mesos_actor.actors.access.mirror_view import restricted_agent
 from mesos_actor.actors.actor import SECOND_US, Context
@@ -32,6 +37,7 @@ from mesos_actor.actors.gateway_parts.operator_messages import (
     time_info,
 )
 from mesos_actor.actors.gateway_parts.pieces import Pieces, gathered
+from mesos_actor.actors.gateway_parts.slice_turns import SLICE_COST, SliceTurns
 from mesos_actor.protocol.mesos.codec import record
 from mesos_actor.protocol.mesos.recordio import record_head
 from mesos_actor.protocol.messages.http import HttpChunks, HttpResponse
@@ -47,6 +53,22 @@ MAX_TEAM_STREAMS = 50
 for which no team is paused."""
 MAX_HELD_BYTES = 16 << 20
 """A stream ends if more events arrive while its first record is encoded."""
+MAX_LAG_US = 10 * SECOND_US
+"""A team's stream ends if an event has waited this long for its slice."""
+WRITES_PER_ENCODING = 20
+"""Writing a record to this many streams costs as much as encoding it."""
+EVERYTHING = ""
+"""In place of a team: the readers that see all teams."""
+SLICE_TIMER = "event-slice"
+
+
+class _Batch(NamedTuple):
+    """The unsent events of one response of the leader, for streams with the same reader and media type."""
+
+    time_us: int
+    reader: str | None
+    exchanges: list[int]
+    events: deque[Event]
 
 
 class _Held:
@@ -64,6 +86,7 @@ class EventStreams:
         self._access_digest = ""
         #: The records that wait for their stream's first one.
         self._held: dict[int, _Held] = {}
+        self._turns = SliceTurns[deque[_Batch]](SLICE_TIMER, self._slice)
         self.open: dict[int, PartWriter] = {}
         """The encoder of each open stream, by exchange, oldest first."""
 
@@ -138,20 +161,63 @@ class EventStreams:
             for exchange in list(self.open):
                 self._end(ctx, exchange)
             return
-        chunks: dict[tuple[str, str | None], tuple[bytes, ...]] = {}
-        for exchange, writer in list(self.open.items()):
-            reader = None if self._mirror.access.sees_all(self._principals[exchange]) else self._principals[exchange]
-            key = (writer.media_type, reader)
-            if key not in chunks:
-                told = (self._message(event, reader) for event in events if self._is_visible(event, reader))
-                try:
-                    with only_reading():
-                        chunks[key] = tuple(record(writer.write("master.Event", one)) for one in filter(None, told))
-                except Defect as error:
-                    self.fail(exchange, ctx, error)
-                    continue
-            if chunks[key]:
-                self._send(ctx, exchange, chunks[key])
+        access = self._mirror.access
+        audiences: dict[tuple[str, str | None], list[int]] = {}
+        for exchange, writer in self.open.items():
+            reader = None if access.sees_all(self._principals[exchange]) else self._principals[exchange]
+            audiences.setdefault((writer.media_type, reader), []).append(exchange)
+        for (_, reader), exchanges in audiences.items():
+            batch = _Batch(ctx.now_us, reader, exchanges, deque(one for one in events if self._is_visible(one, reader)))
+            if access.team_count < 2:
+                self._send_some(ctx, batch, math.inf)
+            elif batch.events:
+                self._enqueue(ctx, EVERYTHING if reader is None else access.home_of(reader), batch)
+
+    def is_behind(self) -> bool:
+        """Whether events wait for streams that show everything. The feed then waits too, so that none has to end."""
+        return EVERYTHING in self._turns.waiting
+
+    def _enqueue(self, ctx: Context, team: str, batch: _Batch) -> None:
+        batches = self._turns.waiting.setdefault(team, deque())
+        batches.append(batch)
+        if len(batches) == 1:
+            self._slice(ctx, team)
+            self._turns.on_added(ctx, team)
+
+    @timer(SLICE_TIMER)
+    def on_slice_timer(self, ctx: Context, _rest: str) -> None:
+        self._turns.on_timer(ctx)
+
+    def _slice(self, ctx: Context, team: str) -> None:
+        batches, cost = self._turns.waiting[team], 0
+        while batches and cost < SLICE_COST:
+            if team != EVERYTHING and ctx.now_us - batches[0].time_us > MAX_LAG_US:
+                for exchange in filter(self.open.__contains__, batches[0].exchanges):
+                    self._end(ctx, exchange)
+            cost += self._send_some(ctx, batches[0], SLICE_COST - cost)
+            if not batches[0].events:
+                batches.popleft()
+        if not batches:
+            del self._turns.waiting[team]
+
+    def _send_some(self, ctx: Context, batch: _Batch, max_cost: float) -> int:
+        """Send the batch's first events until they have cost `max_cost`, and return their cost."""
+        exchanges, cost = [one for one in batch.exchanges if one in self.open], 0
+        records: list[bytes] = []
+        try:
+            with only_reading():
+                while exchanges and batch.events and cost < max_cost:
+                    if message := self._message(batch.events.popleft(), batch.reader):
+                        records.append(record(self.open[exchanges[0]].write("master.Event", message)))
+                        cost += len(records[-1]) * (1 + len(exchanges) // WRITES_PER_ENCODING)
+        except Defect as error:
+            while exchanges:
+                self.fail(exchanges.pop(), ctx, error)
+        if not exchanges:
+            batch.events.clear()
+        for exchange in exchanges if records else ():
+            self._send(ctx, exchange, tuple(records))
+        return cost
 
     def _end_outdated(self, ctx: Context) -> None:
         """Close all streams if the access table has changed: their initial states no longer match their events."""

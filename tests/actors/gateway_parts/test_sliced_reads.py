@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.gateway_parts import event_streams, pieces, slice_turns, sliced_reads
 from mesos_actor.actors.gateway_parts.answers import JSON, PROTOBUF
+from mesos_actor.actors.gateway_parts.mirroring import feed
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredState
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
@@ -62,11 +63,11 @@ def begin(cluster: Cluster, what: str, principal: str = EVE, accept: str = JSON)
     return cluster.begin("/api/v1", body, "POST", principal, content_type=JSON, accept=accept)
 
 
-def run_slices(cluster: Cluster) -> int:
+def run_slices(cluster: Cluster, timer: str = sliced_reads.TIMER) -> int:
     """Run all slices, and return their number."""
     count = 0
-    while cluster.timers.pop(sliced_reads.TIMER, None):
-        cluster._turn("on_timer", sliced_reads.TIMER)
+    while cluster.timers.pop(timer, None):
+        cluster._turn("on_timer", timer)
         count += 1
     return count
 
@@ -141,6 +142,27 @@ def test_a_stream_ends_if_too_many_events_wait_for_its_snapshot() -> None:
     run_slices(cluster)
 
     assert [one for one in cluster.to_http if isinstance(one, HttpChunks)] == [HttpChunks(exchange, last=True)]
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("principal", [EVE, "cluster"])
+def test_events_are_sent_in_slices_and_only_a_teams_stream_ends_if_they_are_late(principal: str, is_late: bool) -> None:
+    cluster = gateway()
+    exchange = begin(cluster, "SUBSCRIBE", principal)
+    run_slices(cluster)
+    with patch.object(event_streams, "SLICE_COST", 1):
+        change(cluster, *map(task, range(TASKS, TASKS + 3)))
+        change(cluster, task(TASKS + 3))
+        cluster._turn("on_timer", feed.NEXT_TIMER)
+        assert (feed.NEXT_TIMER in cluster.timers) == (principal == "cluster")
+        cluster.world.now_us += is_late * (event_streams.MAX_LAG_US + 1)
+        count = run_slices(cluster, event_streams.SLICE_TIMER)
+
+    added = [one["task_added"]["task"]["name"] for one in cluster.told(exchange)[2:]]
+    if is_late and principal == EVE:
+        assert (added, cluster.gateway.streams.open) == (["t20"], {})
+    else:
+        assert (added, count) == (["t20", "t21", "t22", "t23"], 3)
 
 
 def test_an_agent_builds_its_state_in_slices_too() -> None:

@@ -22,6 +22,8 @@ CONNECT_TIMEOUT_S = 10.0
 MAX_WAITING_BYTES = 16 << 20
 MAX_TOTAL_BYTES = 80 << 20
 """Limit on the unsent bytes of all peers. Above it, those that have been behind longest are disconnected."""
+MAX_RESPONSE_BYTES = 4 << 10
+"""A peer that sends more than this for each request is disconnected: no team pays for reading it."""
 MAX_CLOSING = 256
 """Limit on connections that are sending their final messages; the oldest is aborted."""
 _NO_LINGER = struct.pack("ii", 1, 0)
@@ -35,6 +37,7 @@ class Peer(asyncio.Protocol):
         self._port = port
         self._name = name
         self._waiting = bytearray()
+        self._expected_bytes = 0
         self._transport: asyncio.Transport | None = None
         self._finished = self._reset = False
         self._dialling = asyncio.get_running_loop().create_task(self._dial())
@@ -58,6 +61,9 @@ class Peer(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Discard the responses, which are always 202."""
+        self._expected_bytes -= len(data)
+        if self._expected_bytes < 0:
+            self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._port.lost(self._name, self)
@@ -67,6 +73,7 @@ class Peer(asyncio.Protocol):
         return len(self._waiting) if self._transport is None else self._transport.get_write_buffer_size()
 
     def write(self, data: bytes) -> None:
+        self._expected_bytes += MAX_RESPONSE_BYTES
         if self._transport is None:
             self._waiting += data
         else:

@@ -109,3 +109,18 @@ def test_above_the_total_the_peer_that_has_been_behind_longest_is_gone(monkeypat
         return [outlet.said.get_nowait() for _ in range(outlet.said.qsize())]
 
     assert asyncio.run(main()) == [PeerGone("old@127.0.0.1:1")]
+
+
+def test_a_peer_that_sends_more_than_responses_is_gone() -> None:
+    async def main() -> None:
+        accepted: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+        async with await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), "127.0.0.1", 0) as server:
+            port, outlet = LibprocessPort(), Outlet()
+            port.start(outlet)
+            to = f"driver@127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            port.on_message(local("gateway"), "", Principal("local"), PeerMessage(to, "master@127.0.0.1:5050", "Some"))
+            with contextlib.closing(await accepted.get()) as writer:
+                writer.write(bytes(libprocess_port.MAX_RESPONSE_BYTES + 1))
+                assert await outlet.said.get() == PeerGone(to)
+
+    asyncio.run(asyncio.wait_for(main(), 10))

@@ -77,13 +77,15 @@ def stop(
 def _actors(cluster: Connection, namespace: str) -> list[Row]:
     from mesos_actor.apps.cli.submission.jobs import describe
 
+    def name_of(job: Row) -> str:
+        return str(job["name"]).removeprefix("actors-")
+
+    live = (job for job in cluster.frameworks() if job.get("job", {}).get("kind") == "actors")
+    jobs = [job for job in live if job["state"] != "removed" and namespace in ("", name_of(job), job["framework_id"])]
     rows: list[Row] = []
-    for job in cluster.frameworks():
-        name = job["name"].removeprefix("actors-")
-        is_live = job.get("job", {}).get("kind") == "actors" and job["state"] != "removed"
-        if is_live and namespace in ("", name, job["framework_id"]):
-            shown = describe(cluster, job)
-            rows += [{"namespace": name, "framework_id": job["framework_id"], **one} for one in shown.get("actors", ())]
-            if shown.get("away"):
-                note(shown["away"])
+    for job, shown in zip(jobs, describe(cluster, jobs), strict=True):
+        known = {"namespace": name_of(job), "framework_id": job["framework_id"]}
+        rows += [known | one for one in shown.get("actors", ())]
+        if shown.get("away"):
+            note(shown["away"])
     return rows

@@ -81,7 +81,7 @@ def list_jobs(
     from mesos_actor.apps.cli.submission import jobs
 
     cluster = jobs.Connection(masters, key_dir, insecure, timeout)
-    rows = [jobs.describe(cluster, framework) for framework in _cron_jobs(cluster)]
+    rows = jobs.describe(cluster, _cron_jobs(cluster))
     print_rows(rows, CRON_JOBS, as_json, "no cron jobs; create one with: mesos-actor cron apply FILE")
     for row in rows:
         if row.get("away") or row.get("problem"):

@@ -113,8 +113,8 @@ def list_services(
     from mesos_actor.apps.cli.submission.jobs import Connection, describe
 
     rows: list[Row] = []
-    for framework in _services(masters, key_dir, insecure, timeout, ""):
-        shown = describe(Connection(masters, key_dir, insecure, timeout), framework)
+    found = _services(masters, key_dir, insecure, timeout, "")
+    for framework, shown in zip(found, describe(Connection(masters, key_dir, insecure, timeout), found), strict=True):
         state = "removing" if shown.get("removing") else "active"
         row: Row = {**shown, "copies": []} if "away" in shown else {**shown, "state": state}
         if not _is_readable(row):

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 POLL_INTERVAL_S = 0.05
 START_TIMEOUT_S = 30.0
 """How long a command waits for a scheduler that the cluster is starting."""
+SLOW_S = 0.25
+"""A scheduler that takes longer to describe its job is slow."""
 
 
 class Connection(NamedTuple):
@@ -140,11 +142,28 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
                 raise InvalidInput(text) from None
 
 
-def describe(cluster: Connection, framework: Mapping[str, Any]) -> Row:
-    """Return the scheduler's answer to `show`. If there is none, return a row whose `away` says why."""
+def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> list[Row]:
+    """Return each scheduler's answer to `show`, or else a row whose `away` says why there is none.
+
+    If the frameworks have several owners, the slow schedulers of each are waited for about one timeout in all.
+    """
+    late_s = dict.fromkeys((framework["principal"] for framework in frameworks), 0.0)
+    rows: list[Row] = []
+    for framework in frameworks:
+        owner, started_s = framework["principal"], time.monotonic()
+        rows.append(_describe(cluster, framework, is_skipped=len(late_s) > 1 and late_s[owner] >= cluster.timeout_s))
+        if (taken_s := time.monotonic() - started_s) > SLOW_S:
+            late_s[owner] += taken_s
+    return rows
+
+
+def _describe(cluster: Connection, framework: Mapping[str, Any], is_skipped: bool) -> Row:
     known = {field: framework[field] for field in ("name", "framework_id", "state")}
     if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):
         return known | {"away": away_text(framework)}
+    if is_skipped:
+        why = f"other schedulers of '{framework['principal']}' were slow; raise --timeout"
+        return known | {"away": f"{framework['name']}: was not asked, because {why}"}
     try:
         return instruct(cluster, framework["framework_id"], {"do": "show"})
     except (InvalidInput, Unavailable) as error:  # another principal's job, or one that has just ended

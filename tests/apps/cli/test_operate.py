@@ -20,7 +20,7 @@ from mesos_actor.runtime import client
 
 
 def row(**given: Any) -> dict[str, Any]:
-    return {"name": "web", "framework_id": "c-0000", "state": "active", "copies": [], **given}
+    return {"name": "web", "framework_id": "c-0000", "state": "active", "principal": "ann", "copies": [], **given}
 
 
 def test_services_show_how_often_their_copies_have_failed(capsys: pytest.CaptureFixture[str]) -> None:
@@ -124,6 +124,19 @@ def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
 
     said = capsys.readouterr()
     assert not ended.value.code and "?/?" in said.out and "scheduler" in said.err
+
+
+@pytest.mark.parametrize(("owners", "asked"), [("eve eve ann", "0 2"), ("eve eve eve", "0 1 2")])
+def test_the_slow_schedulers_of_one_owner_delay_a_list_of_several_owners_jobs_once(
+    monkeypatch: pytest.MonkeyPatch, owners: str, asked: str
+) -> None:
+    monkeypatch.setattr(jobs, "SLOW_S", 0)
+    monkeypatch.setattr(jobs, "instruct", lambda _cluster, framework_id, _what: {"asked": framework_id})
+    found = [row(principal=owner, framework_id=str(at)) for at, owner in enumerate(owners.split())]
+
+    rows = jobs.describe(jobs.Connection("", "", True, timeout_s=1e-9), found)
+
+    assert [one["asked"] for one in rows if "away" not in one] == asked.split()
 
 
 @pytest.mark.parametrize("instances", [0, 1])

@@ -86,11 +86,11 @@ class LocalProcess:
 
     def wait_ready(self, limit_s: float = START_LIMIT_S) -> None:
         """Wait until the process is ready. Raises Unavailable, with the log's tail, if it does not become ready."""
-        deadline = time.monotonic() + limit_s
+        began_s = time.monotonic()
         while not self.takes_part():
-            if time.monotonic() > deadline:
+            if (waited_s := time.monotonic() - began_s) > limit_s:
                 raise Unavailable(f"{self.name} takes no part after {limit_s:g} s; its last words:\n{self.tail()}")
-            time.sleep(LOOK_AGAIN_S)
+            time.sleep(max(LOOK_AGAIN_S, waited_s / 20))
 
     def address(self) -> str:
         """`host:port` of a master or agent that is ready."""

@@ -32,6 +32,8 @@ FRAMEWORK = FrameworkId("c1-0001")
 M = TypeVar("M", bound=Message)
 DEADLINE_S = 10.0 if os.environ.get("MESOS_ACTOR_IN_VM") != "1" else 300.0
 """How long what must happen may take; the emulated machine is slow."""
+LOOK_AGAIN_S = 0.002 if os.environ.get("MESOS_ACTOR_IN_VM") != "1" else 0.04
+"""The pause between looks. In the emulated machine, shorter pauses keep one of its processors busy."""
 
 
 @functools.cache
@@ -156,14 +158,14 @@ class RealBench:
         return found[0]
 
     def until(self, condition: Callable[[], bool], what: str | Callable[[], str] = "") -> None:
-        """Let the loop work until the condition holds, looking after every turn of it; fails at the deadline and says
+        """Let the loop work until the condition holds, looking every LOOK_AGAIN_S; fails at the deadline and says
         what it waited for."""
 
         async def turning() -> None:
             end = time.monotonic() + DEADLINE_S
             while not condition():
                 assert time.monotonic() < end, f"did not come in time: {what() if callable(what) else what}"
-                await asyncio.sleep(0.002)
+                await asyncio.sleep(LOOK_AGAIN_S)
             self._note_launcher()
 
         self.loop.run_until_complete(turning())

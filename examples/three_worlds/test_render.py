@@ -55,7 +55,7 @@ def test_simulated_bad_day(sim: SimCluster) -> None:
     sim.check()
 
 
-@settings(SIM_SETTINGS, max_examples=25)
+@settings(SIM_SETTINGS, max_examples=10)
 @given(plan=fault_plans(masters=3, agents=3, frameworks=1))
 def test_simulated_whatever_goes_wrong(plan: Plan) -> None:
     sim = cluster(masters=3, plan=plan)

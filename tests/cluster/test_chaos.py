@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 
 def test_a_short_run_loses_nothing(tmp_path: Path) -> None:
     kept = tmp_path / "kept"
@@ -26,6 +28,7 @@ def test_a_short_run_loses_nothing(tmp_path: Path) -> None:
     assert not processes_of(kept)
 
 
+@pytest.mark.thorough
 def test_a_flooding_client_ends_no_master_and_forces_no_election() -> None:
     command = [sys.executable, "-m", "mesos_actor", "chaos", "--flood", "--duration", "6s", "--agents", "1", "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=200)

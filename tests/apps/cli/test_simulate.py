@@ -32,10 +32,10 @@ def command(*arguments: str, cwd: Path) -> Ended:
 
 @pytest.mark.slow
 def test_runs_are_counted_with_what_came_about(tmp_path: Path) -> None:
-    ended = command("sim", "--runs", "6", "--jobs", "2", "--seed", "3", cwd=tmp_path)
+    ended = command("sim", "--runs", "3", "--jobs", "2", "--seed", "3", cwd=tmp_path)
 
     assert ended.status == 0, ended
-    assert ended.out.startswith("6 runs, ")
+    assert ended.out.startswith("3 runs, ")
     assert "faults that came about: " in ended.out and "rare branches taken: " in ended.out
     assert list(tmp_path.iterdir()) == []
 

@@ -13,10 +13,12 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.testing import Key, Plan
+from tests.repetitions import thorough
 from tests.simulation.chaos import BAD_S, KINDS, Blow, chores_day, jobs_day, planned_day
 
 FIRST = int(os.environ.get("SIM_FIRST_SEED", "0"))
 SEEDS = range(FIRST, FIRST + int(os.environ.get("SIM_SEEDS", "30")))
+EVERYDAY = SEEDS if "SIM_SEEDS" in os.environ else SEEDS[:15]
 
 REGRESSIONS = {
     48: "an acknowledgement was lost, and the master replayed RUNNING after FINISHED to a framework that was back",
@@ -29,12 +31,17 @@ REGRESSIONS_OF_CHORES = {
 }
 
 
-@pytest.mark.parametrize("seed", sorted({*SEEDS, *REGRESSIONS}))
+def seeds_with(regressions: dict[int, str]) -> list[object]:
+    always = {*EVERYDAY, *regressions}
+    return [*sorted(always), *thorough(seed for seed in SEEDS if seed not in always)]
+
+
+@pytest.mark.parametrize("seed", seeds_with(REGRESSIONS))
 def test_a_bad_day_of_commands_ends_well(seed: int) -> None:
     jobs_day(seed)
 
 
-@pytest.mark.parametrize("seed", sorted({*SEEDS, *REGRESSIONS_OF_CHORES}))
+@pytest.mark.parametrize("seed", seeds_with(REGRESSIONS_OF_CHORES))
 def test_a_bad_day_of_everything_ends_well(seed: int) -> None:
     chores_day(seed)
 

@@ -79,7 +79,9 @@ FIRST_KEYS = [key for _, key, first in _cases() if first]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("key", [*FIRST_KEYS[::2], *thorough(FIRST_KEYS[1::2])], ids=str)
+@pytest.mark.parametrize(
+    "key", [*FIRST_KEYS[::4], *thorough(key for at, key in enumerate(FIRST_KEYS) if at % 4)], ids=str
+)
 def test_four_messages_lost_in_a_row_change_nothing_in_the_end(key: Key) -> None:
     source, destination, n = key
     day = begin(Plan({(source, destination, n + more): () for more in range(4)}))

@@ -34,6 +34,7 @@ from mesos_actor.testing import (
     workload,
     workloads,
 )
+from tests.repetitions import thorough
 from tests.simulation import bugs
 from tests.simulation.workloads import ONE_CPU, One
 
@@ -209,8 +210,9 @@ def test_where_two_traces_part_is_shown() -> None:
 
 
 @pytest.mark.slow
-def test_seeds_are_the_same_runs_under_every_hash_seed() -> None:
-    assert swarm.check(range(4)) == ""
+@pytest.mark.parametrize("seeds", [range(2), *thorough([range(2, 8)])], ids=str)
+def test_seeds_are_the_same_runs_under_every_hash_seed(seeds: range) -> None:
+    assert swarm.check(seeds) == ""
 
 
 @pytest.mark.slow

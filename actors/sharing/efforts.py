@@ -63,7 +63,6 @@ class Evictions:
         self, tables: TermTables, state: AllocatorState, offers: Offers, kills: Kills, repeated: RepeatedVictims
     ) -> None:
         self.tables = tables
-        self.settings = tables.settings
         self.cluster = tables.cluster
         self.state = state
         self.offers = offers
@@ -107,7 +106,7 @@ class Evictions:
         """Forget the victims that have ended. When the longest grace period is over, end the others at once, whatever
         delays they have asked for. A custom executor that keeps its task is killed."""
         effort.victims = [one for one in effort.victims if has_not_ended(one[1].subject)]
-        if effort.is_forced or ctx.now_us < effort.began_us + self.settings.preemption_max_grace_ms * 1_000:
+        if effort.is_forced or ctx.now_us < effort.began_us + self.tables.settings.preemption_max_grace_ms * 1_000:
             return
         effort.is_forced = True
         for agent_id, (client, subject, *_) in effort.victims:

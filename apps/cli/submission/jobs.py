@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 import time
 from collections.abc import Mapping, Sequence
@@ -145,16 +146,26 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
 def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> list[Row]:
     """Return each scheduler's answer to `show`, or else a row whose `away` says why there is none.
 
-    If the frameworks have several owners, the slow schedulers of each are waited for about one timeout in all.
+    With an access table and several owners, the slow schedulers of each are waited for about one timeout in all.
+    Raises Unavailable if no master then says whether there is a table.
     """
     late_s = dict.fromkeys((framework["principal"] for framework in frameworks), 0.0)
+    is_enforced = functools.cache(lambda: _has_access_table(cluster))
     rows: list[Row] = []
     for framework in frameworks:
         owner, started_s = framework["principal"], time.monotonic()
-        rows.append(_describe(cluster, framework, is_skipped=len(late_s) > 1 and late_s[owner] >= cluster.timeout_s))
+        is_skipped = len(late_s) > 1 and late_s[owner] >= cluster.timeout_s and is_enforced()
+        rows.append(_describe(cluster, framework, is_skipped))
         if (taken_s := time.monotonic() - started_s) > SLOW_S:
             late_s[owner] += taken_s
     return rows
+
+
+def _has_access_table(cluster: Connection) -> bool:
+    try:
+        return any(row["enforced"] for row in client.query(*cluster, "access", {}))
+    except InvalidInput:  # masters of release 0.1.0 do not know the query
+        return False
 
 
 def _describe(cluster: Connection, framework: Mapping[str, Any], is_skipped: bool) -> Row:

@@ -126,10 +126,14 @@ def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
     assert not ended.value.code and "?/?" in said.out and "scheduler" in said.err
 
 
-@pytest.mark.parametrize(("owners", "asked"), [("eve eve ann", "0 2"), ("eve eve eve", "0 1 2")])
+@pytest.mark.parametrize(
+    ("owners", "is_enforced", "asked"),
+    [("eve eve ann", True, "0 2"), ("eve eve eve", True, "0 1 2"), ("eve eve ann", False, "0 1 2")],
+)
 def test_the_slow_schedulers_of_one_owner_delay_a_list_of_several_owners_jobs_once(
-    monkeypatch: pytest.MonkeyPatch, owners: str, asked: str
+    monkeypatch: pytest.MonkeyPatch, owners: str, is_enforced: bool, asked: str
 ) -> None:
+    monkeypatch.setattr(client, "query", lambda *_: [{"enforced": is_enforced}])
     monkeypatch.setattr(jobs, "SLOW_S", 0)
     monkeypatch.setattr(jobs, "instruct", lambda _cluster, framework_id, _what: {"asked": framework_id})
     found = [row(principal=owner, framework_id=str(at)) for at, owner in enumerate(owners.split())]

@@ -11,6 +11,7 @@ import errno
 import os
 import stat
 import threading
+import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -43,7 +44,7 @@ from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, pars
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""
 LOG_DRAIN_S = 5.0
-"""Timeout for reading the remaining output after a container exits."""
+"""After a container's exit, the copying of its output is abandoned once it has added nothing for this long."""
 READ_AGAIN_BYTES = 16 << 20
 """A longer log is not reread after the exit, because the engine would resend all of it."""
 NOBODY = 65_534
@@ -93,6 +94,10 @@ class ContainerThread:
         self._extra = extra or {}
         #: Set when the launch is cancelled; nothing is started afterwards.
         self.cancelled = threading.Event()
+        #: Set by a kill. The exit then does not wait for all output, because another task may need the resources.
+        self.killed = threading.Event()
+        #: When output was last added, or the pause after that ends.
+        self._copied_s = 0.0
         #: Set when the agent shuts down; the container keeps running.
         self.closed = threading.Event()
 
@@ -259,9 +264,14 @@ class ContainerThread:
                 return
             state = self._until_told(lambda: self._engine.inspect(engine_id))
         for log in logs:
-            log.join(LOG_DRAIN_S)
+            self._await_output(log)
         if state is not None:
             self._tell("ended", state)
+
+    def _await_output(self, log: threading.Thread) -> None:
+        log.join(LOG_DRAIN_S)
+        while log.is_alive() and not self.killed.is_set() and time.monotonic() < self._copied_s + LOG_DRAIN_S:
+            log.join(LOG_DRAIN_S)
 
     def _until_told(self, ask: Callable[[], Any]) -> Any:
         """Retry `ask` until the engine responds. Returns None if the container no longer exists."""
@@ -315,7 +325,10 @@ class ContainerThread:
                     view = memoryview(new)
                     while view:
                         view = view[file.write(view) :]
-                    if self._is_paced and (pause_s := self._share.pause_s()):
+                    pause_s = self._share.pause_s() if self._is_paced else 0
+                    if new:
+                        self._copied_s = max(self._copied_s, time.monotonic() + pause_s)
+                    if pause_s:
                         self.closed.wait(pause_s)
 
 

@@ -345,6 +345,8 @@ class DockerContainerizer:
         first = not container.killed
         container.killed = True
         container.deadline_us = deadline_us
+        if container.watch is not None:
+            container.watch.killed.set()
         if first and grace_us:
             self._signal(container_id, container)
         if container.timer is not None:

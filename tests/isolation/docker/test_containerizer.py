@@ -215,6 +215,24 @@ def test_copying_a_teams_output_is_paced_also_after_a_restart(
     assert pause_s.called != is_only_team
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_the_exit_waits_for_paced_output_unless_the_task_was_killed(
+    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine, is_killed: bool
+) -> None:
+    engine.says = {"stdout": b"abcdef", "stderr": b""}
+    pause_s = 600 if is_killed else 1
+    with patch.object(container_thread, "LOG_DRAIN_S", 0.4), patch.object(TeamShare, "pause_s", return_value=pause_s):
+        bench.send(replace(make_launch(A, Command(("sleep", "1"))), private=True, team_name="lab"))
+        bench.until(lambda: _holds(bench.sandbox(A) / "stdout", "ab"), "the first piece is copied")
+        if is_killed:
+            bench.send(KillContainer(A, 0))
+        else:
+            only(engine).end(0)
+        bench.expect(ContainerExited, A)
+
+    assert (bench.sandbox(A) / "stdout").read_text() == ("ab" if is_killed else "abcdef")
+
+
 def test_a_teams_threads_pause_for_the_time_of_all_after_a_burst() -> None:
     share, clock = TeamShare(), Mock(monotonic=lambda: 100.0, thread_time=lambda: 0.15)
     pauses_s = []

@@ -86,9 +86,9 @@ def _audit(view: View, match: Mapping[str, str], after: tuple[int, ...]) -> Iter
 
 
 def _secrets(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
-    """The names of the secrets. The cursor is a number, because a name would tell of a hidden row."""
+    """The names of the secrets. The cursor counts only visible rows, so that it tells nothing about others."""
     store = view.cluster.secrets
-    rows = enumerate(sorted(store.records))
+    rows = enumerate(sorted(path for path in store.records if view.viewer.visible({"role": path.rpartition("/")[0]})))
     return ((str(place), partial(store.row, store.records[path]), 1) for place, path in rows if place > after)
 
 

@@ -205,3 +205,13 @@ def test_a_large_export_takes_several_turns_and_a_retry_gets_the_same(monkeypatc
 
     first, again = pieces
     assert first.data == again.data and decode_backup(first.data).index < sim.masters[0].replica.engine.applied_index
+
+
+def test_the_cursor_of_secrets_does_not_count_those_of_other_teams() -> None:
+    sim = teams()
+    for name in ("a", "b"):
+        assert ask(sim, "wendy", replace(secret(name), role=Role("web"))).ok
+    before = ask(sim, "wendy", Query(ID, "secrets", limit=1)).next
+    assert ask(sim, "alice", replace(secret("c"), role=Role("ads"))).ok
+
+    assert ask(sim, "wendy", Query(ID, "secrets", limit=1)).next == before == "0"

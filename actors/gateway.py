@@ -56,7 +56,7 @@ class MasterGateway(Actor):
     """Routes HTTP requests. Spawn it as `gateway`, in a process with the ports `http`, `host` and `libprocess`."""
 
     def __init__(self, settings: GatewaySettings) -> None:
-        self.feed = Feed(settings.masters, Mirror(), self._tell, self._is_streamed, self._is_behind)
+        self.feed = Feed(settings.masters, Mirror(), self._tell, self._is_streamed)
         self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
         self.streams = EventStreams(self.feed.mirror)
         self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
@@ -104,9 +104,6 @@ class MasterGateway(Actor):
 
     def _is_streamed(self) -> bool:
         return bool(self.streams.open)
-
-    def _is_behind(self) -> bool:
-        return self.streams.is_behind()
 
     def _tell(self, ctx: Context, events: list[Event]) -> None:
         self.facts.count(events)

@@ -54,7 +54,8 @@ for which no team is paused."""
 MAX_HELD_BYTES = 16 << 20
 """A stream ends if more events arrive while its first record is encoded."""
 MAX_LAG_US = 10 * SECOND_US
-"""A team's stream ends if an event has waited this long for its slice."""
+"""A stream ends if an event has waited this long for its slice. The feed does not wait instead, because the mirror
+would then fall behind for all teams."""
 WRITES_PER_ENCODING = 20
 """Writing a record to this many streams costs as much as encoding it."""
 EVERYTHING = ""
@@ -173,10 +174,6 @@ class EventStreams:
             elif batch.events:
                 self._enqueue(ctx, EVERYTHING if reader is None else access.home_of(reader), batch)
 
-    def is_behind(self) -> bool:
-        """Whether events wait for streams that show everything. The feed then waits too, so that none has to end."""
-        return EVERYTHING in self._turns.waiting
-
     def _enqueue(self, ctx: Context, team: str, batch: _Batch) -> None:
         batches = self._turns.waiting.setdefault(team, deque())
         batches.append(batch)
@@ -191,7 +188,7 @@ class EventStreams:
     def _slice(self, ctx: Context, team: str) -> None:
         batches, cost = self._turns.waiting[team], 0
         while batches and cost < SLICE_COST:
-            if team != EVERYTHING and ctx.now_us - batches[0].time_us > MAX_LAG_US:
+            if ctx.now_us - batches[0].time_us > MAX_LAG_US:
                 for exchange in filter(self.open.__contains__, batches[0].exchanges):
                     self._end(ctx, exchange)
             cost += self._send_some(ctx, batches[0], SLICE_COST - cost)

@@ -30,6 +30,8 @@ MAX_EXECUTOR_STRINGS = 2_000
 """The arguments, variables and URIs of a custom executor among several teams. Its agent encodes them for each task."""
 MAX_TASK_LABELS: Final = 100
 """Each label adds to the time of a request for an agent's state, also after its task has ended."""
+MAX_DISCOVERY_ITEMS: Final = 200
+"""The ports and labels of a task's discovery. Each gateway decodes them at every change of the task."""
 MAX_IO_WEIGHT: Final = 100
 """The weight of a task that sets none."""
 MAX_RLIMITS: Final = {
@@ -119,6 +121,10 @@ def among_teams_error(task: Task) -> str | None:
     """Why the task exceeds a limit that applies only among several teams, or None."""
     if len(task.labels) > MAX_TASK_LABELS:
         return f"it has {len(task.labels)} labels; among several teams, use at most {MAX_TASK_LABELS}"
+    if found := task.discovery:
+        count = len(found.labels) + sum(1 + len(port.labels) for port in found.ports)
+        if count > MAX_DISCOVERY_ITEMS:
+            return f"its discovery has {count} ports and labels; among several teams, use at most {MAX_DISCOVERY_ITEMS}"
     command = None if task.executor is None else task.executor.command
     count = 0 if command is None else len(command.argv) + len(command.env) + len(command.uris)
     if count > MAX_EXECUTOR_STRINGS:

@@ -19,8 +19,6 @@ ASK_AGAIN_US = 10 * SECOND_US
 WATCH_TIMER, NEXT_TIMER = "watch", "next-watch"
 INTERVAL_US, BURST = 40_000, 25
 """Rate limit on Watches. Without it, a busy scheduler causes two round trips to the leader for each task."""
-BEHIND_US = 2_000
-"""The interval at which `is_behind` is asked again."""
 
 
 class Feed:
@@ -28,7 +26,6 @@ class Feed:
 
     The actor calls `start` at startup, `link_lost` for every lost link, and `refused` for every refused Watch.
     The rate limit does not apply while `is_streamed` returns True, because a batch omits short-lived frameworks.
-    The next Watch waits while `is_behind` returns True.
     """
 
     def __init__(
@@ -37,7 +34,6 @@ class Feed:
         mirror: Mirror,
         tell: Callable[[Context, list[Event]], None],
         is_streamed: Callable[[], bool],
-        is_behind: Callable[[], bool] = lambda: False,
     ) -> None:
         self.mirror = mirror
         self.leader = Address("")
@@ -45,7 +41,6 @@ class Feed:
         self._search = LeaderSearch(masters)
         self._tell = tell
         self._is_streamed = is_streamed
-        self._is_behind = is_behind
         self._next_us = 0
         self._patient = False
         """Whether the Watch was repeated and is still unanswered."""
@@ -72,17 +67,15 @@ class Feed:
         if is_limited and self._next_us > ctx.now_us:
             ctx.set_timer(NEXT_TIMER, self._next_us - ctx.now_us)
         else:
-            self.ask_next(ctx, "")
+            ctx.send(sender, self.mirror.question)
         ctx.set_timer(WATCH_TIMER, ASK_AGAIN_US)
         if events:
             self._tell(ctx, events)
 
     @timer(NEXT_TIMER)
     def ask_next(self, ctx: Context, _rest: str) -> None:
-        """Send the next Watch, or wait until the earlier events are sent."""
-        if self._is_behind():
-            ctx.set_timer(NEXT_TIMER, BEHIND_US)
-        elif self.leader:
+        """Send the Watch that the rate limit has delayed."""
+        if self.leader:
             ctx.send(self.leader, self.mirror.question)
 
     def refused(self, ctx: Context, sender: Address, message: Refused) -> None:

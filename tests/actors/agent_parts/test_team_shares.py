@@ -23,12 +23,14 @@ from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principa
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Status
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState
+from mesos_actor.protocol.validation.team_limits import among_teams_error
 from mesos_actor.testing import SimCluster
 from tests.actors.agent_api.http_scene import Owner
 from tests.actors.agent_parts.test_tenants import SERVICE
@@ -114,6 +116,15 @@ def test_a_teams_task_has_at_most_100_labels(count: int, is_refused: bool) -> No
     )
 
     assert ("101 labels" in (problem or "")) == is_refused == bool(problem)
+
+
+@pytest.mark.parametrize("extra", [0, 1])
+def test_a_teams_discovery_has_at_most_200_ports_and_labels(extra: int) -> None:
+    label = (("key", "value"),)
+    discovery = Discovery(ports=(NamedPort(80, labels=label * 9),) * 10, labels=label * (100 + extra))
+    problem = among_teams_error(replace(command_task("t", ["true"], SMALL), discovery=discovery))
+
+    assert ("201 ports and labels" in (problem or "")) == bool(extra) == bool(problem)
 
 
 def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:

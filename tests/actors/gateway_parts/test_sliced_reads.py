@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.gateway_parts import event_streams, pieces, slice_turns, sliced_reads
 from mesos_actor.actors.gateway_parts.answers import JSON, PROTOBUF
-from mesos_actor.actors.gateway_parts.mirroring import feed
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredState
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
@@ -146,20 +145,18 @@ def test_a_stream_ends_if_too_many_events_wait_for_its_snapshot() -> None:
 
 @pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize("principal", [EVE, "cluster"])
-def test_events_are_sent_in_slices_and_only_a_teams_stream_ends_if_they_are_late(principal: str, is_late: bool) -> None:
+def test_events_are_sent_in_slices_and_the_stream_ends_if_they_are_late(principal: str, is_late: bool) -> None:
     cluster = gateway()
     exchange = begin(cluster, "SUBSCRIBE", principal)
     run_slices(cluster)
     with patch.object(event_streams, "SLICE_COST", 1):
         change(cluster, *map(task, range(TASKS, TASKS + 3)))
         change(cluster, task(TASKS + 3))
-        cluster._turn("on_timer", feed.NEXT_TIMER)
-        assert (feed.NEXT_TIMER in cluster.timers) == (principal == "cluster")
         cluster.world.now_us += is_late * (event_streams.MAX_LAG_US + 1)
         count = run_slices(cluster, event_streams.SLICE_TIMER)
 
     added = [one["task_added"]["task"]["name"] for one in cluster.told(exchange)[2:]]
-    if is_late and principal == EVE:
+    if is_late:
         assert (added, cluster.gateway.streams.open) == (["t20"], {})
     else:
         assert (added, count) == (["t20", "t21", "t22", "t23"], 3)

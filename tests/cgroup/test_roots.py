@@ -168,6 +168,7 @@ def test_working_directory_behind_a_link_of_the_image_is_made_inside_and_hides_n
     assert list(bench.outside.iterdir()) == []
 
 
+@pytest.mark.thorough
 def test_image_whose_layers_meet_in_links(bench: RootBench) -> None:
     """A linked /etc/passwd, a file below what is a link in another layer, a hard link to a file of another layer."""
     script = "id; cat /usr/lib/more /seen; echo x > /dev/null; echo; ls /lib/"
@@ -177,6 +178,7 @@ def test_image_whose_layers_meet_in_links(bench: RootBench) -> None:
     assert found == ["uid=7(bob) gid=8", "beside them", "image", "accounts", "more"]
 
 
+@pytest.mark.thorough
 def test_image_that_the_task_brings_and_that_has_a_layer_twice(bench: RootBench) -> None:
     """An empty layer is in many images several times; overlayfs takes no directory twice."""
     layers = [b"", bench.base, b"", archive(member("new", b"")), b""]

@@ -90,6 +90,7 @@ def test_the_leader_is_killed_while_tasks_run(masters: Masters, tmp_path: Path) 
     assert masters.cli("run", "--", "echo", "new work").out == "new work\n"
 
 
+@pytest.mark.thorough
 def test_a_follower_is_killed_and_nobody_notices(masters: Masters) -> None:
     masters.start_agent()
     leader = masters.until_leader()
@@ -260,6 +261,7 @@ def refused_after(masters: Masters, n: int, damage: Callable[[Path], Path]) -> N
     masters.start_one(n)
 
 
+@pytest.mark.thorough
 def test_a_flipped_byte_is_told_and_the_others_go_on(masters: Masters) -> None:
     for number in range(50):
         masters.set_weight("ads", 1_000 + number)

@@ -16,6 +16,7 @@ import pytest
 from mesos_actor import __version__
 from tests.cluster.real_cluster import Cluster, Process, gate, until
 from tests.cluster.real_masters import Masters
+from tests.repetitions import thorough
 
 BEFORE = "a33caacc9896d6abc3311574df5256a28f14d8f4"
 """The last commit in which the modules stood in other folders under other names."""
@@ -54,7 +55,7 @@ def replace(cluster: Cluster, name: str, process: Process, env: Env) -> Process:
     return cluster.start_agent(name, env=env)
 
 
-@pytest.mark.parametrize("upgrade", [True, False], ids=["upgrade", "downgrade"])
+@pytest.mark.parametrize("upgrade", [True, *thorough([False])], ids=["upgrade", "downgrade"])
 def test_tasks_run_on_while_releases_change(bare: Cluster, before: Env, upgrade: bool, tmp_path: Path) -> None:
     old, new = (before, Env()) if upgrade else (Env(), before)
     master = bare.start_master(env=before)

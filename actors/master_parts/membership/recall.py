@@ -89,6 +89,8 @@ def _enter(
             cluster.changes.note(silent)
             continue
         history = shifted(report.history, by_us)
+        if len(ring) == ring.maxlen and history[0][0] > agent.registered_us > 0:
+            continue  # this leader launched it and has evicted it; watchers would take it for a new task
         entry = TaskEntry(
             cluster.next_number(),
             framework.framework_id,

@@ -302,3 +302,16 @@ def test_earlier_launches_with_the_id_of_an_unheard_task_are_all_known(is_remove
 
     rows = [row for row in world.ask("tasks") if row["state"] != "STAGING"]
     assert sorted(row["container_id"] for row in rows) == ["t.1", "t.2"]
+
+
+def test_a_task_that_this_leader_has_evicted_does_not_return_as_a_new_one() -> None:
+    """Event streams would tell of its launch a second time."""
+    world = World(MasterSettings(max_completed_tasks_per_framework=1))
+    framework, agent_id = world.framework(), world.agent()
+    world.advance(10_000)
+    for name, ago_us in (("kept", 2), ("evicted", 1)):
+        world.deliver(
+            "tcp://a:1/agent", RecalledTasks(agent_id, (ended(world, framework, name, ago_us),), unasked=True)
+        )
+
+    assert [task.task_id for task in world.master.cluster.frameworks[framework].completed] == ["kept"]

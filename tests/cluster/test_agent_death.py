@@ -84,8 +84,10 @@ def test_agent_and_launcher_killed_at_once(cluster: Cluster, tmp_path: Path) -> 
     for task_id in ("ends.0", "goes.0"):
         cluster.until_task(task_id, "RUNNING")
     ending, going = pid_of(cluster, "ends.0"), pid_of(cluster, "goes.0")
-    os.kill(cluster.launcher_pid("h1"), signal.SIGKILL)
-    cluster.agent.kill()
+    launcher = cluster.launcher_pid("h1")
+    cluster.agent.kill()  # first, or it could start a new launcher, which would see the exit
+    os.kill(launcher, signal.SIGKILL)
+    until(lambda: not is_alive(launcher), "the launcher has ended")
     (tmp_path / "end").touch()
     until(lambda: not is_alive(ending), "the task ends while nobody watches")
     cluster.start_agent()

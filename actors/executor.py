@@ -44,7 +44,7 @@ from mesos_actor.protocol.messages.executors import (
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Posted, Refused, ToExecutor
 from mesos_actor.protocol.messages.values import Status, Task
 from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL, Source, TaskState
+from mesos_actor.protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
 
 REGISTRATION_BACKOFF_US = SECOND_US
 """The longest pause between registration attempts: half the time that a restarted agent waits for its executors (Mesos:
@@ -158,19 +158,6 @@ class Executor(Callbacks):
 
     def _running(self) -> ExecutorActions:
         return cast(ExecutorActions, self._acting())
-
-
-_TELLABLE = frozenset(
-    {
-        TaskState.STARTING,
-        TaskState.RUNNING,
-        TaskState.KILLING,
-        TaskState.FINISHED,
-        TaskState.FAILED,
-        TaskState.KILLED,
-        TaskState.ERROR,
-    }
-)
 
 
 class ExecutorActor(CallbackActor):
@@ -321,8 +308,8 @@ class ExecutorActor(CallbackActor):
         self._going_on()
         if status.task_id not in self.tasks:
             raise LocalError(f"update: task {status.task_id!r} is not here, or a terminal state was reported already")
-        if status.state not in _TELLABLE:
-            raise LocalError(f"update: an executor cannot report {status.state}; use one of {sorted(_TELLABLE)}")
+        if status.state not in TELLABLE:
+            raise LocalError(f"update: an executor cannot report {status.state}; use one of {sorted(TELLABLE)}")
         if len(status.data) > MAX_STATUS_BYTES:
             raise LocalError(
                 f"update: {len(status.data)} bytes of data for {status.task_id!r}; at most {MAX_STATUS_BYTES} are sent,"

@@ -72,6 +72,18 @@ class Reason(enum.StrEnum):
     TASK_UNAUTHORIZED = "TASK_UNAUTHORIZED"
 
 
+TELLABLE = frozenset(
+    {
+        TaskState.STARTING,
+        TaskState.RUNNING,
+        TaskState.KILLING,
+        TaskState.FINISHED,
+        TaskState.FAILED,
+        TaskState.KILLED,
+        TaskState.ERROR,
+    }
+)
+"""States that an executor may report; the others are reserved for the agent and the master."""
 TERMINAL: frozenset[TaskState] = frozenset(
     {
         TaskState.FINISHED,

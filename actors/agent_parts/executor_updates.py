@@ -18,22 +18,10 @@ from mesos_actor.actors.agent_parts.update_streams import UpdateVerdict
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
 from mesos_actor.protocol.messages.executors import ExecutorAcknowledged
 from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.task_state import TELLABLE, Reason, TaskState
 
 MAX_UPDATE_NAME = 255
 """Longer update ids are refused, because they are stored to detect duplicates."""
-TELLABLE = frozenset(
-    {
-        TaskState.STARTING,
-        TaskState.RUNNING,
-        TaskState.KILLING,
-        TaskState.FINISHED,
-        TaskState.FAILED,
-        TaskState.KILLED,
-        TaskState.ERROR,
-    }
-)
-"""States that an executor may report; the others are reserved for the agent and the master."""
 _ENDS = TELLABLE - {TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING}
 KILLED_QUEUED = TaskOutcome(
     TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, "Killed before it was delivered to the executor"

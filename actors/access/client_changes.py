@@ -2,61 +2,48 @@
 
 from __future__ import annotations
 
-import hashlib
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.access.mirror_view import restricted_agent
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
+from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.messages.watching import HIDDEN, Changes, ExecutorRow, FrameworkRow, TaskRow
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-
-ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
+from mesos_actor.protocol.messages.watching import Changes, UsageRow
+from mesos_actor.protocol.resources.bundle import Resources
 
 
-def for_client(changes: Changes, cluster: ClusterState, principal: str, secret: bytes) -> Changes:
+def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: set[FrameworkId]) -> Changes:
     """Return `changes` without others' access rules, command lines, and what `principal` may not see.
 
-    Of a hidden task or executor only its host and size remain, under the framework HIDDEN. Every client can read their
-    sum in the query `agents`, and without them a full host would look free. `secret` disguises executors' ids.
+    A principal that does not see everything gets the total usage of each host that has changed, because a full host
+    would otherwise look free. Its frameworks are added to `shown`, which decides whose removal it is told of: by then
+    the framework's record may be gone.
     """
-    sees = Viewer(cluster, principal).sees
-
-    def key_of(key: ExecutorKey) -> ExecutorKey:
-        if sees(key[1]):
-            return key
-        return key[0], HIDDEN, ExecutorId(hashlib.blake2b(repr(key).encode(), digest_size=8, key=secret).hexdigest())
-
-    def executor(row: ExecutorRow) -> ExecutorRow:
-        key = key_of((row.agent_id, row.framework_id, row.executor_id))
-        return (
-            replace(row, command="")
-            if key[1] != HIDDEN
-            else ExecutorRow(*key, Role(""), row.resources.without_details())
-        )
-
-    hidden = [one for one in changes.tasks if not sees(one.framework_id)]
-    over = [one.number for one in hidden if one.place or one.state in TERMINAL]
-    stand_in = (FrameworkRow(HIDDEN, FrameworkInfo(name="")),) if changes.restarted else ()
-    return replace(
+    access, viewer = cluster.access, Viewer(cluster, principal)
+    own = replace(
         changes,
-        master=changes.master and replace(changes.master, access=_own_table(cluster.access, principal)),
-        roles=tuple(one for one in changes.roles if cluster.access.may_see_role(principal, one.role)),
-        agents=tuple(restricted_agent(cluster.access, replace(one, answers=()), principal) for one in changes.agents),
-        frameworks=(*stand_in, *(one for one in changes.frameworks if sees(one.framework_id))),
-        executors=tuple(map(executor, changes.executors)),
-        tasks=(
-            *(one for one in changes.tasks if sees(one.framework_id)),
-            *(_anonymous(one) for one in hidden if not (one.place or one.state in TERMINAL)),
-        ),
-        offers=tuple(one for one in changes.offers if sees(one.framework_id)),
-        no_executors=tuple(map(key_of, changes.no_executors)),
-        no_tasks=(*changes.no_tasks, *over),
+        master=changes.master and replace(changes.master, access=_own_table(access, principal)),
+        roles=tuple(one for one in changes.roles if access.may_see_role(principal, one.role)),
+        agents=tuple(restricted_agent(access, replace(one, answers=()), principal) for one in changes.agents),
+        frameworks=tuple(one for one in changes.frameworks if viewer.sees(one.framework_id)),
+        executors=tuple(replace(one, command="") for one in changes.executors if viewer.sees(one.framework_id)),
+        tasks=tuple(one for one in changes.tasks if viewer.sees(one.framework_id)),
+    )
+    if viewer.sees_all:
+        return own
+    shown.update(one.framework_id for one in (*own.frameworks, *own.executors))
+    hosts = [one.agent_id for one in (*changes.agents, *changes.tasks, *changes.executors)]
+    hosts += [key[0] for key in changes.no_executors]
+    cluster.flush()  # until then, the usage includes what has ended in this turn
+    return replace(
+        own,
+        offers=(),  # the id of an ended offer does not say whose it was, and the page shows none
+        no_offers=(),
+        no_frameworks=tuple(one for one in changes.no_frameworks if one in shown),
+        no_executors=tuple(key for key in changes.no_executors if key[1] in shown),
+        usage=tuple(_usage(cluster, agent_id) for agent_id in sorted(set(hosts))),
     )
 
 
@@ -64,7 +51,9 @@ def _own_table(access: Access, principal: str) -> AccessTable:
     return AccessTable((AccessRule(principal, rights=access.grant(principal).rights),), access.enforced)
 
 
-def _anonymous(task: TaskRow) -> TaskRow:
-    history = ((task.history[0][0], TaskState.RUNNING.value, "", ""),)
-    size = task.resources.without_details()  # a volume's id names its service
-    return TaskRow(task.number, HIDDEN, TaskId(""), task.agent_id, Role(""), TaskState.RUNNING, size, history)
+def _usage(cluster: ClusterState, agent_id: AgentId) -> UsageRow:
+    agent = cluster.agents.get(agent_id)
+    if agent is None:
+        return UsageRow(agent_id)
+    used = cluster.in_use(agent).without_details()  # a volume's id names its service
+    return UsageRow(agent_id, Resources(tuple(entry for entry in used if entry.scalar)), len(agent.tasks))

@@ -17,6 +17,7 @@ from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
 
 COMMON = ("cpus", "mem", "disk")
+OTHER_TEAMS = "other teams"
 MAX_HOLDERS = 3
 ROWS_PER_HOST = 5
 """The cost of testing one host against one requirement, in scanned rows."""
@@ -118,7 +119,7 @@ def _capacity(agent: MirroredAgent, role: str) -> dict[str, int]:
 def _free(agent: MirroredAgent, role: str) -> dict[str, int]:
     known = agent.made.get("page-free")
     if known is None or known[0] != role:
-        used = total(agent.allocated().values()).for_role(role).scalars()
+        used = (agent.usage.used if agent.usage else total(agent.allocated().values())).for_role(role).scalars()
         free = {name: amount - used.get(name, 0) for name, amount in _capacity(agent, role).items()}
         known = agent.made["page-free"] = (role, free)
     return dict(known[1])
@@ -127,8 +128,10 @@ def _free(agent: MirroredAgent, role: str) -> dict[str, int]:
 def _closest(scene: Scene, agent: MirroredAgent, name: str, wanted: int, free: int) -> str:
     sight, held = scene.sight, dict[str, int]()
     for task in agent.tasks.values():
-        holder = sight.name_of(task.framework_id) if sight.sees(task.framework_id) else "other teams"
+        holder = sight.name_of(task.framework_id) if sight.sees(task.framework_id) else OTHER_TEAMS
         held[holder] = held.get(holder, 0) + task.resources.scalar(name)
+    if agent.usage is not None:
+        held[OTHER_TEAMS] = max(0, agent.usage.used.scalar(name) - total(agent.allocated().values()).scalar(name))
     largest = sorted(filter(held.get, held), key=lambda holder: -held[holder])[:MAX_HOLDERS]
     holders = ", ".join(f"{holder} ({_words(name, held[holder])})" for holder in largest)
     host = agent.row.info.hostname

@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 
 from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredAgent, MirroredState
-from mesos_actor.actors.page.sight import Sight
+from mesos_actor.actors.page.sight import OTHERS, Sight
 from mesos_actor.protocol.ids import AgentId, id_number
-from mesos_actor.protocol.messages.watching import AgentRow
+from mesos_actor.protocol.messages.watching import HIDDEN, AgentRow
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
 from mesos_actor.protocol.task_state import TERMINAL
 
@@ -175,6 +175,12 @@ def _loads(agent: MirroredAgent) -> dict[tuple[str, str], Load]:
             load[3] += 1
     for executor in agent.executors.values():
         _add_resources(loads.setdefault((executor.framework_id, executor.role), [0, 0, 0, 0]), executor.resources)
+    if agent.usage is not None:
+        used = load_of(agent.usage.used)[:3]
+        others = [max(0, amount - sum(load[at] for load in loads.values())) for at, amount in enumerate(used)]
+        others.append(max(0, agent.usage.task_count - len(agent.tasks)))
+        if any(others):
+            loads[HIDDEN, OTHERS] = others
     return loads
 
 

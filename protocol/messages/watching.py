@@ -42,7 +42,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
 HIDDEN = FrameworkId("hidden")
-"""In a client's feed: the framework of all tasks and executors that the client may not see."""
+"""On a client's page: the framework of all work that the client may not see. Older leaders send its rows."""
 
 # -- rows: the complete current state of one object each --------------------------------------------------------------
 
@@ -175,6 +175,15 @@ class OfferRow(Value, frozen=True):
     resources: Resources
 
 
+class UsageRow(Value, frozen=True):
+    """The total usage of an agent, for a watcher that may not see all its tasks."""
+
+    agent_id: Id[AgentId]
+    used: Resources = Resources()
+    """The scalar resources of all tasks and executors."""
+    task_count: int = 0
+
+
 # -- messages ---------------------------------------------------------------------------------------------------------
 
 
@@ -218,6 +227,7 @@ class Changes(Message, frozen=True):
     no_offers: Many[Id[OfferId]] = ()
     watcher: Id[str] = ""
     """With `master`: the principal of the watcher's key."""
+    usage: Many[UsageRow] = ()
 
 
 class MeasureTerm(Message, frozen=True):

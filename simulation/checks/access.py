@@ -38,6 +38,7 @@ from mesos_actor.protocol.messages.registry import (
 from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Acknowledge, Decline, Update
 from mesos_actor.protocol.messages.secrets import PutSecret
 from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.watching import Changes
 from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
@@ -136,22 +137,35 @@ def _top_roles(table: AccessTable) -> set[str]:
 
 
 class TeamsSeeOnlyTheirOwn(KnowsTheRules):
-    """No answer of a master or an agent to a client's query names a framework that the client may not see."""
+    """No answer of a master or an agent to a client's query names a framework that the client may not see. Nor
+    does its feed of changes, which also has no row for a task, executor or offer of such a framework."""
 
     name = "teams-see-only-their-own"
-    looks_at = (*KnowsTheRules.looks_at, QueryResult)
+    looks_at = (*KnowsTheRules.looks_at, QueryResult, Changes)
 
     def look(self, event: Event) -> None:
         super().look(event)
-        if not isinstance(event.message, QueryResult) or len(self.tables) == 1:
+        message = event.message
+        if not isinstance(message, QueryResult | Changes) or len(self.tables) == 1:
             return
         reader = self.sim.world.hosts[event.host].principal
-        text = "".join(row for row in event.message.rows if f'"principal":"{reader}","source"' not in row)
+        if isinstance(message, QueryResult):
+            text = "".join(row for row in message.rows if f'"principal":"{reader}","source"' not in row)
+        elif reader in TRUSTED:
+            return
+        else:
+            text = repr(message)
+            self._judge_rows(reader, message)
         for name, (since, info) in self.frameworks.items():
             if name in text and self.is_restricted(reader, since):
                 may_view = self.has(reader, "view", since) or self.has(reader, "audit", since)
                 if not (may_view or self.is_in_team(reader, info, since)):
                     self.fail(f"{reader!r} was told of framework {name}, which is {info.principal}'s")
+
+    def _judge_rows(self, reader: str, changes: Changes) -> None:
+        named = {one.framework_id for one in (*changes.tasks, *changes.executors, *changes.offers)}
+        if unknown := named.union(key[1] for key in changes.no_executors).difference(self.frameworks):
+            self.fail(f"{reader!r} was sent single tasks or executors under the name {min(unknown)!r}")
 
 
 class OrdersAreAuthorizedAndAudited(KnowsTheRules):

@@ -131,6 +131,8 @@ def _apply(state: MirroredState, changes: Changes) -> list[Event]:
         state.put_executor(executor)
     for offer in changes.offers:
         state.put_offer(offer)
+    for usage in changes.usage:
+        state.put_usage(usage)
     for number in changes.no_tasks:
         state.drop_task(number)
     for offer_id in changes.no_offers:

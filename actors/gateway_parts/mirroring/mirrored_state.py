@@ -22,6 +22,7 @@ from mesos_actor.protocol.messages.watching import (
     OfferRow,
     RoleRow,
     TaskRow,
+    UsageRow,
 )
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
@@ -88,13 +89,15 @@ def _sums(held: dict[Role, list[Resources]]) -> dict[Role, Resources]:
 class MirroredAgent(Holder):
     """An agent."""
 
-    __slots__ = ("described", "row")
+    __slots__ = ("described", "row", "usage")
 
     def __init__(self, row: AgentRow) -> None:
         super().__init__()
         self.row = row
         self.described: dict[str, Any] = {}
         """Cache of values derived from `row` alone. Copies of the agent share it, so a new row gets a new one."""
+        self.usage: UsageRow | None = None
+        """None unless the mirror lacks the work of other teams."""
 
 
 class MirroredFramework(Holder):
@@ -157,6 +160,11 @@ class MirroredState:
             known.row = row
             known.made.clear()
             known.described = {}
+
+    def put_usage(self, row: UsageRow) -> None:
+        if (known := self.agents.get(row.agent_id)) is not None:
+            known.usage = row
+            known.made.clear()
 
     def address_of(self, task: TaskRow) -> str:
         """Return the address of the task's agent; empty if the agent is forgotten."""

@@ -16,7 +16,7 @@ from mesos_actor.actors.master_parts.change_feed.change_log import Changed
 from mesos_actor.actors.master_parts.change_feed.change_rows import Rows
 from mesos_actor.actors.master_parts.operators import Operators
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.watching import Changes, Watch
 from mesos_actor.protocol.ownership import TRUSTED
@@ -32,6 +32,8 @@ MAX_NOTES = 100_000
 MAX_ENDED_BYTES, MAX_TEAM_ENDED_BYTES = 512 << 20, 64 << 20
 """Among several teams, so does a watcher if tasks of this size end while it does not catch up, because it keeps them in
 memory. The second limit is for a team's watcher."""
+MAX_PAST_FRAMEWORKS = 1_000
+"""A client's watcher starts again once it has been sent this many more frameworks than the leader has."""
 NOTES_PER_MESSAGE = 4_000
 """Limit on log entries read for one message."""
 AWAY_US = 60 * SECOND_US
@@ -42,7 +44,7 @@ PAUSE_PER_NOTE_US = 100
 
 
 class _Watcher:
-    __slots__ = ("access_digest", "asked", "client", "copy", "goal", "heard_us", "position", "principal")
+    __slots__ = ("access_digest", "asked", "client", "copy", "goal", "heard_us", "position", "principal", "shown")
 
     def __init__(self, position: int, client: str, access_digest: str, ended_bytes: int) -> None:
         self.client, self.access_digest = client, access_digest
@@ -59,6 +61,8 @@ class _Watcher:
         """The id of the latest request."""
         self.heard_us = 0
         """The time of the latest request or reply."""
+        self.shown: set[FrameworkId] = set()
+        """The frameworks that it has been sent, if it does not see all."""
 
 
 class Watchers:
@@ -85,7 +89,7 @@ class Watchers:
             return
         watcher = self.watchers.get(sender)
         restarted = message.term != self.term.number or not self.log.covers(message.position)
-        if client and (watcher is None or watcher.access_digest != digest):
+        if client and (watcher is None or watcher.access_digest != digest or self._has_long_past(watcher)):
             restarted = True
         is_team = bool(self.cluster.access.timed_team(client))
         if is_team and watcher is not None and (message.position < watcher.position or self._lags(watcher)):
@@ -113,6 +117,9 @@ class Watchers:
             self._answer(ctx, sender, watcher)
         elif self.log.end > watcher.position:
             self.timers.reset(ctx, "changes", max(0, self._next_us - ctx.now_us))
+
+    def _has_long_past(self, watcher: _Watcher) -> bool:
+        return len(watcher.shown) > len(self.cluster.frameworks) + len(self.cluster.completed) + MAX_PAST_FRAMEWORKS
 
     def _lags(self, watcher: _Watcher) -> bool:
         if self.log.end - watcher.position > MAX_NOTES:
@@ -144,7 +151,7 @@ class Watchers:
     def _send(self, ctx: Context, to: Address, watcher: _Watcher, changes: Changes) -> None:
         if changes.master is not None:
             changes = replace(changes, watcher=watcher.principal)
-        ctx.send(to, for_client(changes, self.cluster, watcher.client, self.term.id_key) if watcher.client else changes)
+        ctx.send(to, for_client(changes, self.cluster, watcher.client, watcher.shown) if watcher.client else changes)
 
     def _copy(self, ctx: Context, to: Address, watcher: _Watcher, at: int) -> None:
         """Send the next page of the initial snapshot."""

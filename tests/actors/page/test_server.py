@@ -7,6 +7,7 @@ import random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.actors.access import client_changes
 from mesos_actor.actors.master_parts.change_feed import changes
@@ -19,7 +20,8 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import MarkAgentGone, Query
 from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-from mesos_actor.protocol.messages.watching import Changes
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.messages.watching import HIDDEN, Changes, UsageRow
 from mesos_actor.simulation.checks.pages import check_pages
 from mesos_actor.simulation.cluster.pages import SimPage, page_server
 from mesos_actor.simulation.world.containers import Run
@@ -96,12 +98,18 @@ def test_another_team_is_only_a_share_of_the_hosts(key: str) -> None:
     assert [row["role"] for row in view(sim, page, view="roles")["roles"]] == ["web", ""]
 
 
+def with_nameless_tasks(whole: Changes, *more: Any) -> Changes:
+    tasks = tuple(replace(one, framework_id=HIDDEN) for one in whole.tasks)
+    return replace(client_changes.for_client(whole, *more), tasks=tasks)
+
+
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "key", "invariant"),
     [
         (Sight, "sees", lambda self, framework_id: True, "", "page-hides-other-teams"),
-        (changes, "for_client", lambda changes, *_: changes, "ann", "page-hides-other-teams"),
-        (client_changes, "TERMINAL", frozenset({"RUNNING"}), "ann", "page-equals-leader"),
+        (changes, "for_client", lambda changes, *_: changes, "ann", "teams-see-only-their-own"),
+        (changes, "for_client", with_nameless_tasks, "ann", "teams-see-only-their-own: .* single tasks"),
+        (client_changes, "_usage", lambda _cluster, agent_id: UsageRow(agent_id), "ann", "page-equals-leader"),
         (Tiles, "cursor", lambda self, sight: "1.1", "", "page-equals-leader"),
     ],
 )
@@ -126,7 +134,26 @@ def test_a_client_is_sent_no_hidden_names_and_starts_anew_when_the_table_changes
     sim.run(3)
 
     assert page.read()["view"]["frameworks"] == []
-    assert "hidden" in str(feed) and "secret-" not in str(feed) and "bob" not in str(feed)
+    assert "secret-" not in str(feed) and "bob" not in str(feed)
+    assert not any(one.tasks or one.offers or one.no_offers for one in feed)
+    assert [tile[5:] for tile in page.tiles.values()] == [[3, [["", 3, 384, 0]]]]
+
+
+@pytest.mark.parametrize("max_past", [changes.MAX_PAST_FRAMEWORKS, 0])
+def test_a_client_is_told_only_of_its_own_frameworks_removal(monkeypatch: pytest.MonkeyPatch, max_past: int) -> None:
+    monkeypatch.setattr(changes, "MAX_PAST_FRAMEWORKS", max_past)
+    sim = cluster(1, master={"max_completed_frameworks": 0})
+    make_teams(sim)
+    feed, own, other = sent(sim, Changes), submit(sim, "service", SHOP), submit(sim, "service", SECRET, "bob")
+    page = SimPage(page_server(sim, "laptop", "ann"), "ann", view="frameworks")
+    sim.run(1)
+    for framework in (other, own):
+        ask(sim, Teardown(framework, OperationId("end")), "cluster")
+        sim.run(1)
+
+    assert page.read()["view"]["frameworks"] == []
+    assert {name for one in feed for name in one.no_frameworks} <= {own}
+    assert sum(one.restarted for one in feed) == 1 + (max_past == 0)
 
 
 def test_one_key_cannot_take_all_places_of_watchers() -> None:

@@ -183,8 +183,18 @@ class Access:
         return any(own.startswith(f"{role}/") for own in self.grant(principal).roles)
 
     def may_read(self, principal: str, framework: FrameworkInfo) -> bool:
-        """Whether `principal` may read the sandboxes and command lines of a framework's tasks."""
+        """Whether `principal` may read the specification of a job."""
         return self._is_in_team(principal, framework) or self.may(principal, "exec", framework)
+
+    def may_read_sandboxes(self, principal: str, framework: FrameworkInfo) -> bool:
+        """Like `may_read`, but an owner that has lost a role may not: sandboxes hold the role's data and secrets."""
+        if principal == framework.principal and self.lost_role_error(principal, framework.roles):
+            return self.has(principal, "exec") and self.sees_all(principal)
+        return self.may_read(principal, framework)
+
+    def granting_role(self, principal: str, role: str) -> str:
+        """The role in the principal's rules that includes `role`; `role` itself if there is none."""
+        return next((own for own in self.grant(principal).roles if role.startswith(f"{own}/")), role)
 
     def may(self, principal: str, right: str, framework: FrameworkInfo) -> bool:
         """Whether `principal` may use `right` (`kill` or `exec`) on a framework. Its owner always may."""
@@ -227,6 +237,10 @@ class Access:
             if not self.may_use_role(principal, role):
                 return _refusal(principal, f"use the role {role!r}", "role", self.grant(principal).roles)
         return None
+
+    def lost_role_error(self, owner: str, roles: Iterable[str]) -> str | None:
+        """Why `owner` may only see and end its work in `roles`, or None. The shared role `*` protects nothing."""
+        return self.roles_error(owner, (role for role in roles if role != DEFAULT_ROLE)) if self.enforced else None
 
     def framework_error(self, principal: str, info: FrameworkInfo) -> str | None:
         """Why `principal` may not create this framework, or None."""

@@ -108,7 +108,9 @@ def may_read(workload: Workload, principal: Principal, framework_id: FrameworkId
     """Return whether `principal` may read a sandbox: a client by the access table, an executor its own."""
     if principal.startswith(EXECUTOR_PRINCIPAL):
         return principal == EXECUTOR_PRINCIPAL + container_id
-    return workload.access.may_read(principal, _info_of(workload, framework_id))
+    hosted = workload.frameworks.get(framework_id)
+    info = workload.owners.of(framework_id) if hosted is None else hosted.sandbox_info()
+    return workload.access.may_read_sandboxes(principal, info)
 
 
 def _info_of(workload: Workload, framework_id: FrameworkId) -> FrameworkInfo:
@@ -167,7 +169,7 @@ class ClientRequests:
         """Forward the request to the sandbox port, if the sender may read the sandbox."""
         if not may_read(self._workload, ctx.principal, message.framework_id, message.container_id):
             text = f"principal '{ctx.principal}' may not read files of container '{message.container_id}'"
-            self._refuse(ctx, sender, message, "unauthorized", f"{text}; use its owner's key or the cluster's")
+            self._refuse(ctx, sender, message, "unauthorized", f"{text}; use a key with its role, or the cluster's")
         elif (name := self._await(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
                 message = replace(message, length_bytes=max(0, min(message.length_bytes, MAX_READ_BYTES)))
@@ -184,6 +186,8 @@ class ClientRequests:
         elif not may_act_for(framework.info.principal, ctx.principal):
             text = f"principal '{ctx.principal}' may not write to what framework '{message.framework_id}' runs"
             self._refuse(ctx, sender, message, "unauthorized", text)
+        elif problem := self._workload.access.lost_role_error(ctx.principal, (container.role,)):
+            self._refuse(ctx, sender, message, "unauthorized", problem)
         elif message.path != STDIN:
             text = f"path: {message.path!r:.200} cannot be written to, only {STDIN!r}"
             self._refuse(ctx, sender, message, "invalid", text)

@@ -277,11 +277,16 @@ class Executors:
     def on_from_executor(self, ctx: Context, executor: Executor, message: FromExecutor) -> None:
         """Relay to the framework, at most once."""
         owner = self._workload.frameworks[executor.framework_id].info.principal
-        if self._registration.connected and self._workload.relays.take(owner, message.data, ctx.now_us):
+        is_open = self._registration.connected and not self._is_role_lost(executor)
+        if is_open and self._workload.relays.take(owner, message.data, ctx.now_us):
             ctx.send(self._registration.master, replace(message, agent_id=self._registration.agent_id))
             self._workload.counters.valid_framework_messages += 1
         else:
             self._workload.counters.invalid_framework_messages += 1
+
+    def _is_role_lost(self, executor: Executor) -> bool:
+        owner = self._workload.frameworks[executor.framework_id].info.principal
+        return self._workload.access.lost_role_error(owner, (executor.role,)) is not None
 
     def on_link_lost(self, ctx: Context, node: Node) -> None:
         """Executors in that process must register again, within the timeout of a first registration."""
@@ -303,10 +308,11 @@ class Executors:
         self.relay(ctx, sender, ctx.principal, message)
 
     def relay(self, ctx: Context, sender: Address, principal: Principal, message: ToExecutor) -> None:
-        """Pass a message to its executor, if that is connected and `principal` may act for the framework."""
+        """Pass a message to its executor, if that is connected, its owner still has its role, and `principal` may act
+        for the framework."""
         framework = self._workload.frameworks.get(message.framework_id)
         executor = self._workload.executor(message.framework_id, message.executor_id)
-        if framework is None or executor is None or not executor.address:
+        if framework is None or executor is None or not executor.address or self._is_role_lost(executor):
             self._workload.counters.invalid_framework_messages += 1
             return
         if may_act_for(framework.info.principal, principal):

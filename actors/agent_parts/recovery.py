@@ -79,7 +79,7 @@ class Recovery:
         ended = acknowledged_streams(records)
         for key, record in records.items():
             if isinstance(record, AgentFrameworkRecord) and not key.startswith(OWNER_PREFIX):
-                framework = HostedFramework(record.framework_id, record.info)
+                framework = HostedFramework(record.framework_id, record.info, record.former_roles)
                 self._workload.frameworks[record.framework_id] = framework
             elif isinstance(record, StreamRecord) and key not in ended:
                 self._reports.streams.restore(record).record_key = key  # older versions used a different key

@@ -264,7 +264,7 @@ class StatusUpdates:
     def forget_if_empty(self, ctx: Context, framework: HostedFramework) -> None:
         if framework.empty and self._workload.remove_framework(framework):
             ctx.persist(framework.record_key, None)
-            self._workload.owners.remember(ctx, framework.framework_id, framework.info)
+            self._workload.owners.remember(ctx, framework.framework_id, framework.sandbox_info())
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the updates of a removed framework, and forget its ended tasks at once."""

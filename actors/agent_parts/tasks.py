@@ -173,12 +173,12 @@ class Tasks:
         """The framework, with its newest info."""
         framework = self._workload.frameworks.get(message.framework_id)
         if framework is None:
-            framework = self._workload.frameworks[message.framework_id] = HostedFramework(
-                message.framework_id, message.framework
-            )
+            framework = HostedFramework(message.framework_id, self._workload.owners.of(message.framework_id))
+            self._workload.frameworks[message.framework_id] = framework
         elif framework.info == message.framework:
             return framework
-        framework.info = message.framework
+        before, framework.info = framework.info.roles, message.framework
+        framework.note_roles(before, self._workload.access)
         ctx.persist(framework.record_key, framework.record())
         return framework
 

@@ -5,10 +5,10 @@ Bookkeeping only: no decisions and no effects.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts.counters import Counters
@@ -18,7 +18,7 @@ from mesos_actor.actors.agent_parts.sandbox_owners import SandboxOwners
 from mesos_actor.actors.agent_parts.update_streams import Stream
 from mesos_actor.actors.sharing.relay_budget import RelayBudget
 from mesos_actor.actors.task_history import brief
-from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.access import DEFAULT_ROLE, Access
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import UpdateContainer
@@ -218,11 +218,22 @@ class Executor:
 class HostedFramework:
     """A framework with tasks or executors here. `leaving`: it was removed, and its containers are being terminated."""
 
-    __slots__ = ("executors", "framework_id", "group_executors", "groups", "info", "leaving", "left_us", "runs")
+    __slots__ = (
+        "executors",
+        "former_roles",
+        "framework_id",
+        "group_executors",
+        "groups",
+        "info",
+        "leaving",
+        "left_us",
+        "runs",
+    )
 
-    def __init__(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
+    def __init__(self, framework_id: FrameworkId, info: FrameworkInfo, former_roles: tuple[Role, ...] = ()) -> None:
         self.framework_id = framework_id
         self.info = info
+        self.former_roles = former_roles
         self.leaving = False
         #: when it was removed, as far as is known here
         self.left_us = 0
@@ -238,7 +249,21 @@ class HostedFramework:
         return f"framework/{self.framework_id}"
 
     def record(self) -> AgentFrameworkRecord:
-        return AgentFrameworkRecord(self.framework_id, self.info)
+        return AgentFrameworkRecord(self.framework_id, self.info, self.former_roles)
+
+    def note_roles(self, before: Iterable[Role], access: Access) -> None:
+        """Remember those of its earlier roles that it no longer has, each as the role that the access table lists, so
+        that the table bounds their number."""
+        owner = self.info.principal
+        if access.enforced and not access.has(owner, "all"):
+            dropped = (Role(access.granting_role(owner, role)) for role in set(before).difference(self.info.roles))
+            self.former_roles = tuple(sorted({*self.former_roles, *dropped} - {DEFAULT_ROLE}))
+
+    def sandbox_info(self) -> FrameworkInfo:
+        """Its info with its former roles too, which decides who may read its sandboxes."""
+        if not self.former_roles:
+            return self.info
+        return replace(self.info, roles=tuple(dict.fromkeys((*self.info.roles, *self.former_roles))))
 
     @property
     def empty(self) -> bool:

@@ -219,6 +219,8 @@ class Frameworks:
         # A framework keeps the roles that its owner has lost, so that it can still watch and end its tasks.
         added = set(message.info.roles).difference(framework.info.roles)
         problem = self.cluster.access.roles_error(info.principal, sorted(added))
+        if _discovery_name(info) != _discovery_name(framework.info):
+            problem = problem or self.cluster.access.lost_role_error(info.principal, info.roles)
         if problem := problem or self._size_error(subject, info, framework):
             self.replies.refuse(ctx, request.sender, message, "unauthorized", problem, fatal=True)
             return
@@ -387,6 +389,11 @@ def _owner(request: Request, message: Subscribe) -> Principal:
     """The framework's owner: the requester. A holder of the cluster key, such as a gateway, may name another owner."""
     asked = message.info.principal
     return asked if asked and request.principal in TRUSTED else request.principal
+
+
+def _discovery_name(info: FrameworkInfo) -> tuple[object, ...]:
+    """What decides the framework's names in service discovery."""
+    return info.name, info.roles[:1], info.labels.get("mesos-actor/kind")
 
 
 def _replacement(framework: FrameworkEntry, message: Subscribe) -> str:

@@ -76,6 +76,13 @@ class Jobs:
         adopted = self.cluster.frameworks.get(message.framework_id)
         if adopted is not None and adopted.connected and adopted.job is None:
             return "invalid", f"Framework {message.framework_id} is connected; stop its scheduler first"
+        is_own = adopted is not None and adopted.info.principal == request.principal
+        if (
+            adopted
+            and is_own
+            and (problem := self.cluster.access.lost_role_error(request.principal, adopted.info.roles))
+        ):
+            return "unauthorized", problem
         no_room = self.frameworks.room_error(subject, request.principal, message.operation_id)
         if adopted is None and no_room:
             return "full", no_room

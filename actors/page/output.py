@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.page.sight import Sight
 from mesos_actor.protocol.ids import Address, OperationId
@@ -46,7 +48,8 @@ class OutputReader:
         if self._container != task.container_id:  # a framework may use a task's id again
             self._container, self._files = task.container_id, {"stdout": _File(), "stderr": _File()}
         self._agent = Address(sight.state.address_of(task))
-        if not sight.state.access.may_read(sight.principal, sight.state.frameworks[task.framework_id].row.info):
+        info = sight.state.frameworks[task.framework_id].row.info
+        if not sight.state.access.may_read_sandboxes(sight.principal, replace(info, roles=(*info.roles, task.role))):
             return self._tell("Only the task's owner, its team and operators may read its output.")
         if not (task.container_id and self._agent):
             return self._tell("The task has no sandbox." if task.state in TERMINAL else "The task has not started yet.")

@@ -218,7 +218,9 @@ def _denial(cluster: Cluster, access: Access, principal: str, action: str, subje
     if not access.may_see(principal, info):
         return f"'{info.principal}' owns it, and '{principal}' has neither its roles nor the right 'view'"
     right = "exec" if action == "read" else action
-    allowed = access.may_read(principal, info) if action == "read" else access.may(principal, right, info)
+    allowed = access.may_read_sandboxes(principal, info) if action == "read" else access.may(principal, right, info)
+    if principal == info.principal and (action == "exec" or not allowed):
+        return access.lost_role_error(principal, info.roles)
     return (
         None if allowed or action == "see" else f"'{info.principal}' owns it; '{principal}' lacks the right '{right}'"
     )

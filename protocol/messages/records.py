@@ -56,6 +56,8 @@ class AgentFrameworkRecord(Record, frozen=True):
 
     framework_id: FrameworkId
     info: FrameworkInfo
+    former_roles: tuple[Role, ...] = ()
+    """Roles that the framework has given up, and in which it may have sandboxes here."""
 
 
 class TaskRecord(Record, frozen=True):

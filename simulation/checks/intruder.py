@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import FrameworkId, Principal
+from mesos_actor.protocol.ids import FrameworkId, Principal, Role
 from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
@@ -98,7 +98,8 @@ def _is_marked(message: Message) -> bool:
 
 
 class SandboxesArePrivate(KnowsTheRules):
-    """Only a framework's owner, its team and operators receive files and listings of its sandboxes."""
+    """Only a framework's owner, its team and operators receive files and listings of its sandboxes. An owner that has
+    lost the framework's role does not, once the agent has the latest table."""
 
     name = "sandboxes-are-private"
     looks_at = (*KnowsTheRules.looks_at, RunTasks, ReadFile, ListFiles, FileData, FileList)
@@ -106,6 +107,8 @@ class SandboxesArePrivate(KnowsTheRules):
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._infos: dict[FrameworkId, FrameworkInfo] = {}
+        #: framework -> the named roles that it has had at every launch
+        self._roles: dict[FrameworkId, set[Role]] = {}
         #: (host, operation) of the requests that must be refused
         self._forbidden: set[tuple[str, str]] = set()
 
@@ -114,19 +117,29 @@ class SandboxesArePrivate(KnowsTheRules):
         message, source = event.message, self.sim.world.nodes.get(event.sender.rpartition("/")[0], "")
         if isinstance(message, RunTasks) and self.sim.is_master(source):
             self._infos[message.framework_id] = message.framework
+            roles = set(message.framework.roles) - {Role("*")}
+            self._roles.setdefault(message.framework_id, roles).intersection_update(roles)
         elif isinstance(message, ReadFile | ListFiles) and source:
             asker = Principal(self.sim.world.hosts[source].principal)
             is_executor = asker == f"executor:{message.container_id}"
             info = self._infos.get(message.framework_id, FrameworkInfo("", principal=asker))
             is_granted = self.is_in_team(asker, info) or self.has(asker, "exec")
-            if not (is_executor or may_act_for(info.principal, asker) or is_granted):
+            is_former = asker == info.principal and self._has_lost_role(asker, message.framework_id, event.host)
+            if is_former or not (is_executor or may_act_for(info.principal, asker) or is_granted):
                 self._forbidden.add((source, message.operation_id))
         elif (
             isinstance(message, FileData | FileList)
             and (event.host, message.operation_id) in self._forbidden
             and self.agent_on(source)
         ):
-            self.fail(f"{event.host} got {type(message).__name__} of another principal's sandbox")
+            self.fail(f"{event.host} got {type(message).__name__} of another principal's or role's sandbox")
+
+    def _has_lost_role(self, owner: str, framework_id: FrameworkId, host: str) -> bool:
+        latest, roles, agent = len(self.tables) - 1, sorted(self._roles.get(framework_id, ())), self.agent_on(host)
+        if not (roles and agent and agent.up and agent.actor.workload.access.table == self.tables[latest]):
+            return False
+        is_granted = self.has_roles(owner, roles, latest) or self.has(owner, "exec", latest)
+        return self.is_restricted(owner, latest) and not is_granted
 
 
 INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother,)

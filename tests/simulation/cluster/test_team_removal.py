@@ -14,22 +14,34 @@ from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.actors.master_parts.membership import drains
 from mesos_actor.actors.master_parts.proposals import MAX_REQUESTS
-from mesos_actor.protocol.ids import Address, OperationId, Role, TaskId
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Query
+from mesos_actor.protocol.messages.clients import KillByOperator, Query
+from mesos_actor.protocol.messages.containers import STDIN, ReadFile, WriteFile
 from mesos_actor.protocol.messages.exec_sessions import StartExec
 from mesos_actor.protocol.messages.raft import ReadRegistry, RegistryPiece
-from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
+from mesos_actor.protocol.messages.scheduler import (
+    Accept,
+    Acknowledge,
+    Offers,
+    Subscribe,
+    Subscribed,
+    Teardown,
+    ToExecutor,
+    Update,
+)
 from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
-from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Launch, Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.raft import operator_requests, registry_state
 from mesos_actor.raft.backup import decode_backup
+from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.agent_api.http_scene import Owner
 from tests.actors.agent_parts.test_team_shares import SMALL, Sender
-from tests.actors.job_cluster import submit
+from tests.actors.job_cluster import submission, submit
 from tests.protocol.test_access import rule
 from tests.simulation.checks.test_starvation import among_teams, set_teams
 from tests.simulation.cluster.test_drains import drain
@@ -215,3 +227,123 @@ def test_the_cursor_of_secrets_does_not_count_those_of_other_teams() -> None:
     assert ask(sim, "alice", replace(secret("c"), role=Role("ads"))).ok
 
     assert ask(sim, "wendy", Query(ID, "secrets", limit=1)).next == before == "0"
+
+
+def read_as(sim: SimCluster, principal: str, task: Any) -> bool:
+    read = ReadFile(task.container_id, task.framework_id, "stdout", 0, 1, ID)
+    return hasattr(ask(sim, principal, read, sim.leader.cluster.agents[task.agent_id].address), "data")
+
+
+def test_a_former_member_can_only_see_and_kill_her_tasks() -> None:
+    sim = teams()
+    task = task_of(sim, "ads")
+    change_table(sim, *ALICE_MOVES)
+    write = WriteFile(task.container_id, task.framework_id, STDIN, 0, b"x")
+
+    assert not read_as(sim, "alice", task) and read_as(sim, "bob", task)
+    assert ask(sim, "alice", write, sim.leader.cluster.agents[task.agent_id].address).reason == "unauthorized"
+    assert task.framework_id in {row["framework_id"] for row in rows(sim, "alice", "tasks")}
+    assert ask(sim, "alice", KillByOperator(ID, task.task_id, task.framework_id)).ok
+
+
+def test_the_invariant_finds_a_former_member_who_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Access, "may_read_sandboxes", Access.may_read)
+    sim = teams()
+    change_table(sim, *ALICE_MOVES)
+    with pytest.raises(InvariantViolation, match="sandboxes-are-private"):
+        read_as(sim, "alice", task_of(sim, "ads"))
+
+
+@pytest.mark.parametrize("first_ends", [False, True])
+def test_a_framework_that_changes_its_role_does_not_open_its_old_sandboxes(first_ends: bool) -> None:
+    sim = cluster(agents=1)
+    change_table(sim, rule("eve", users=":agent", roles="ads web"))
+    launched: list[Any] = []
+
+    class Mover(Actor):
+        """Launches one task in `ads`, and two seconds later one in `web`."""
+
+        role, name = Role("ads"), FrameworkId("")
+
+        def on_start(self, ctx: Context) -> None:
+            info = FrameworkInfo("mover", roles=(self.role,))
+            ctx.send(sim.masters[0].address, Subscribe(info, self.name, operation_id=ID))
+
+        def on_timer(self, ctx: Context, name: str) -> None:
+            self.role = Role("web")
+            self.on_start(ctx)
+
+        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+            if isinstance(message, Subscribed) and not self.name:
+                self.name = message.framework_id
+                ctx.set_timer("move", 2_000_000)
+            elif isinstance(message, Offers) and self.role not in launched:
+                launched.append(self.role)
+                task = command_task(self.role, "true" if first_ends else "sleep 900", SMALL)
+                ctx.send(sender, Accept(self.name, (message.offers[0].offer_id,), (Launch((task,)),)))
+            elif isinstance(message, Update) and (status := message.status).update_id:
+                ctx.send(sender, Acknowledge(self.name, status.agent_id, status.task_id, status.update_id))
+
+    sim.world.add_host("mover", principal="eve").spawn("mover", Mover).start()
+    sim.run(4)
+    (framework,) = sim.leader.cluster.frameworks.values()
+    old, _ = (*framework.completed, *framework.tasks.values())
+    assert framework.info.roles == ("web",) and read_as(sim, "eve", old)
+    change_table(sim, rule("eve", users=":agent", roles="web"))
+    sim.agents[0].crash()
+    sim.agents[0].start()
+    sim.run(1)
+
+    assert not read_as(sim, "eve", old)
+
+
+def test_a_former_member_takes_no_new_name_in_her_old_role() -> None:
+    sim = teams()
+    info = FrameworkInfo("old", roles=(Role("ads"),), failover_timeout_ms=60_000)
+    name = ask(sim, "alice", Subscribe(info, operation_id=ID)).framework_id
+    change_table(sim, *ALICE_MOVES)
+
+    for change in ({"name": "db"}, {"labels": {"mesos-actor/kind": "service"}}):
+        assert "may not use the role 'ads'" in ask(sim, "alice", Subscribe(replace(info, **change), name)).text
+    assert ask(sim, "alice", Subscribe(info, name)).framework_id == name
+    sim.world.hosts[f"asker{len(sim.world.hosts) - 1}"].crash()
+    sim.until(lambda: not sim.leader.cluster.frameworks[name].connected)
+    tell(
+        sim,
+        "alice",
+        replace(submission(sim, "service", {"name": "old", "role": "web", "command": ["true"]}), framework_id=name),
+    )
+    sim.run(1)
+    assert sim.leader.cluster.frameworks[name].job is None
+
+
+def test_a_former_member_exchanges_no_messages_with_her_executor() -> None:
+    sim, owner, talkers, heard = among_teams(1), Owner([KEPT]), list[Executor](), list[bytes]()
+
+    class Talker(Stubborn):
+        def on_registered(self) -> None:
+            talkers.append(self)
+
+        def on_message(self, data: bytes) -> None:
+            heard.append(data)
+
+        def on_posted(self, value: Any) -> None:
+            self.message(value)
+
+    def talk(data: bytes) -> None:
+        (agent,) = sim.leader.cluster.agents.values()
+        message = ToExecutor(sim.frameworks[0].framework_id, agent.agent_id, ExecutorId("w"), data)
+        host = sim.world.add_host(data.decode(), principal="eve")
+        host.spawn("sender", partial(Sender, agent.address, [message])).start()
+        talkers[0].post(data)
+        sim.run(1)
+
+    sim.add_executor("w", Talker)
+    owner.roles = ("lab",)
+    sim.spawn(owner, principal="eve")
+    sim.run(2)
+    talk(b"before")
+    change_table(sim, rule("@lab", members="mallory", roles="lab"))
+    talk(b"after")
+
+    assert heard == owner.received == [b"before"]

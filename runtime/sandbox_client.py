@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.protocol.messages.listings import DirectoryEntry, FileList, ListFiles
 from mesos_actor.protocol.messages.scheduler import Refused
@@ -33,17 +34,18 @@ class SandboxClient:
 
     def __init__(self, client: Client, task: Row) -> None:
         self.task_id: str = task["task_id"]
+        self.framework_id: FrameworkId = task["framework_id"]
         if not task["agent_address"] or not task["container_id"]:
             raise NotFound(f"task {self.task_id!r} has no sandbox to read from; it is {task['state']}")
-        self._client = client
+        self.client = client
         self._task = task
 
     async def _refresh(self) -> None:
-        self._task = await find_task(self._client, self.task_id, self._task["framework_id"])
+        self._task = await find_task(self.client, self.task_id, self.framework_id)
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
-        agent, timeout_s = self._task["agent_address"], self._client.timeout_s
-        while (answer := await self._client.ask(agent, request, request.operation_id, timeout_s)) is None:
+        agent, timeout_s = self._task["agent_address"], self.client.timeout_s
+        while (answer := await self.client.ask(agent, request, request.operation_id, timeout_s)) is None:
             await self._refresh()
             if self._task["agent_address"] == agent:
                 raise Unavailable(f"the agent at {agent} did not answer within {timeout_s:g} s")
@@ -56,7 +58,7 @@ class SandboxClient:
 
     async def read(self, path: str, offset_bytes: int, length_bytes: int = CHUNK_BYTES) -> FileData:
         """Return part of a file; a negative offset counts from the end."""
-        where = self._task["container_id"], self._task["framework_id"]
+        where = self._task["container_id"], self.framework_id
         return await self._ask(ReadFile(*where, path, offset_bytes, length_bytes, new_id()), FileData)
 
     async def entries(self, path: str) -> tuple[list[DirectoryEntry], bool]:
@@ -64,7 +66,7 @@ class SandboxClient:
         found: list[DirectoryEntry] = []
         after = ""
         while True:
-            request = ListFiles(new_id(), self._task["framework_id"], self._task["container_id"], path, after)
+            request = ListFiles(new_id(), self.framework_id, self._task["container_id"], path, after)
             page = await self._ask(request, FileList)
             found += page.entries
             if not (after := page.next):

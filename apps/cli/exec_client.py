@@ -12,13 +12,14 @@ import termios
 import threading
 import time
 import tty
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
 from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.foreign_output import Filter, output_filter
 from mesos_actor.apps.cli.output import note
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
 from mesos_actor.protocol.ids import Address
@@ -33,7 +34,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
     WriteExec,
 )
 from mesos_actor.protocol.messages.values import Command
-from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.client import Client, Row, new_id
 from mesos_actor.runtime.exec_requests import result_of, running_task
 from mesos_actor.runtime.loop_signals import loop_signals
 
@@ -48,31 +49,38 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.
 
 
 async def run_session(
-    client: Client, task_id: str, framework_id: str, argv: Sequence[str], interactive: bool, has_terminal: bool
+    client: Client,
+    task_id: str,
+    framework_id: str,
+    argv: Sequence[str],
+    interactive: bool,
+    has_terminal: bool,
+    is_raw: bool,
 ) -> int:
-    """Run `argv` in the task's container, and return its exit status as a shell would.
+    """Run `argv` in the task's container, and return its exit status as a shell would. Another principal's output is
+    escaped on a terminal, unless `is_raw` or the user types into the command's own terminal.
 
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, MesosActorError for a refusal.
     """
     task = await running_task(client, task_id, framework_id)
-    session = _Session(client, Address(task["agent_address"]))
+    is_typed = has_terminal and interactive and os.isatty(0)
     env = {"TERM": os.environ.get("TERM", "xterm")} if has_terminal else {}
     command = Command(tuple(argv), env=env, input=interactive)
-    start = StartExec(new_id(), session.name, task["container_id"], command, _window() if has_terminal else None)
-    with loop_signals(SIGNALS, session.signals.put_nowait):
+    async with _opened(client, task, is_raw or is_typed) as session:
+        start = StartExec(new_id(), session.name, task["container_id"], command, _window() if has_terminal else None)
         await session.ask(start, client.timeout_s)
-        with _raw_terminal() if has_terminal and interactive and os.isatty(0) else contextlib.nullcontext():
+        with _raw_terminal() if is_typed else contextlib.nullcontext():
             return await session.run(interactive)
 
 
-async def attach(client: Client, task_id: str, framework_id: str, interactive: bool) -> int:
+async def attach(client: Client, task_id: str, framework_id: str, interactive: bool, is_raw: bool) -> int:
     """Follow the task's own streams. Returns its exit status, 0 after the detach keys, or 128 + N after signal N to
-    this process. Raises like `run_session`."""
+    this process. Escapes and raises like `run_session`."""
     task = await running_task(client, task_id, framework_id)
-    session = _Session(client, Address(task["agent_address"]))
-    with loop_signals(SIGNALS, session.signals.put_nowait):
+    is_typed = interactive and os.isatty(0)
+    async with _opened(client, task, is_raw or is_typed) as session:
         await session.ask(AttachContainer(new_id(), session.name, task["container_id"], interactive), client.timeout_s)
-        if not (interactive and os.isatty(0)):
+        if not is_typed:
             return await session.run(interactive)
         note(f"attached to {task_id}; Ctrl-P Ctrl-Q detaches")
         await session.ask(ControlExec(new_id(), session.name, _window()), client.timeout_s)
@@ -83,6 +91,14 @@ async def attach(client: Client, task_id: str, framework_id: str, interactive: b
         note("")
         note(f"detached; {task_id} runs on")
     return 0 if keys.are_typed else status
+
+
+@contextlib.asynccontextmanager
+async def _opened(client: Client, task: Row, is_raw: bool) -> AsyncIterator[_Session]:
+    async with output_filter(client, task["framework_id"], (1, 2), is_raw) as shown:
+        session = _Session(client, Address(task["agent_address"]), shown)
+        with loop_signals(SIGNALS, session.signals.put_nowait):
+            yield session
 
 
 def signal_number(name: str) -> int:
@@ -112,12 +128,13 @@ class DetachKeys:
 
 
 class _Session:
-    def __init__(self, client: Client, agent: Address) -> None:
+    def __init__(self, client: Client, agent: Address, shown: Filter) -> None:
         self.name = new_id()
         self.signals: asyncio.Queue[int] = asyncio.Queue()
         self.keys: DetachKeys | None = None
         self._client = client
         self._agent = agent
+        self._shown = shown
 
     async def ask(
         self, request: StartExec | AttachContainer | ReadExec | WriteExec | ControlExec, limit_s: float = math.inf
@@ -150,8 +167,9 @@ class _Session:
         offset_bytes, is_broken = 0, False
         while (result := await self.ask(ReadExec(new_id(), self.name, offset_bytes))).wait_status is None:
             offset_bytes += len(result.data)
+            descriptor = 2 if result.is_stderr else 1
             try:
-                await _on_thread(_write_all, 2 if result.is_stderr else 1, result.data)
+                await _on_thread(_write_all, descriptor, self._shown(descriptor, result.data))
             except BrokenPipeError:
                 is_broken = True
                 await self._kill()

@@ -10,6 +10,9 @@ from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout
 
 TaskName = Annotated[str, typer.Argument(help="The task's id, or a copy of a service (web.0).")]
 OfFramework = Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")]
+Raw = Annotated[
+    bool, typer.Option("--raw", help="Pass the control characters of another principal's task to the terminal.")
+]
 
 
 def register(app: typer.Typer) -> None:
@@ -24,6 +27,7 @@ def exec_command(
     command: Annotated[list[str], typer.Argument(help="The program and its arguments, after --.")],
     interactive: Annotated[bool, typer.Option("--interactive", "-i", help="Pass standard input on.")] = False,
     tty: Annotated[bool, typer.Option("--tty", "-t", help="Give the command a terminal.")] = False,
+    raw: Raw = False,
     framework: OfFramework = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -40,7 +44,7 @@ def exec_command(
             key_dir,
             insecure,
             timeout,
-            lambda client: run_session(client, task, framework, command, interactive, tty),
+            lambda client: run_session(client, task, framework, command, interactive, tty, raw),
         )
     )
 
@@ -50,6 +54,7 @@ def attach_command(
     interactive: Annotated[
         bool, typer.Option("--interactive", "-i", help="Type into the task's terminal. Ctrl-P Ctrl-Q detaches.")
     ] = False,
+    raw: Raw = False,
     framework: OfFramework = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -61,7 +66,7 @@ def attach_command(
     from mesos_actor.runtime.client import blocking
 
     raise typer.Exit(
-        blocking(masters, key_dir, insecure, timeout, lambda client: attach(client, task, framework, interactive))
+        blocking(masters, key_dir, insecure, timeout, lambda client: attach(client, task, framework, interactive, raw))
     )
 
 

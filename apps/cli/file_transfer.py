@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
+from mesos_actor.apps.cli.foreign_output import output_filter
 from mesos_actor.apps.cli.output import dropped_text, note, size, truncated_text
 from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.protocol.ids import is_sidecar
@@ -60,14 +61,19 @@ def _pieces(
     )
 
 
-async def print_file(sandbox: SandboxClient, path: str, offset_bytes: int = 0, follow: bool = False) -> int:
-    """Write a file to standard output, and notices of gaps to standard error. Returns the bytes written."""
-    count = 0
-    async for piece in _pieces(
-        sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path))
-    ):
-        count += sys.stdout.buffer.write(piece)
-        sys.stdout.buffer.flush()
+async def print_file(
+    sandbox: SandboxClient, path: str, offset_bytes: int = 0, follow: bool = False, is_raw: bool = False
+) -> int:
+    """Write a file to standard output, and notices of gaps to standard error. Returns the bytes read. Unless `is_raw`,
+    another principal's file is escaped on a terminal."""
+    count, out = 0, sys.stdout
+    terminals = [out.fileno()] if out.isatty() else []
+    pieces = _pieces(sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path)))
+    async with output_filter(sandbox.client, sandbox.framework_id, terminals, is_raw) as shown:
+        async for piece in pieces:
+            count += len(piece)
+            out.buffer.write(shown(terminals[0], piece) if terminals else piece)
+            out.buffer.flush()
     return count
 
 

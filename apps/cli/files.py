@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.exec_command import OfFramework, TaskName
+from mesos_actor.apps.cli.exec_command import OfFramework, Raw, TaskName
 from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
 from mesos_actor.apps.cli.output import Column, age, print_rows, size
 from mesos_actor.apps.terminal.listing import listing
@@ -62,6 +62,7 @@ def ls(
 def cat(
     task: TaskName,
     path: InSandbox,
+    raw: Raw = False,
     framework: OfFramework = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -71,7 +72,7 @@ def cat(
     """Print a file of a task's sandbox."""
     from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
 
-    in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: print_file(box, path))
+    in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: print_file(box, path, is_raw=raw))
 
 
 def tail(
@@ -79,6 +80,7 @@ def tail(
     path: InSandbox = "stdout",
     lines: Annotated[int, typer.Option("--lines", "-n", metavar="N", parser=whole(0), help="How many lines.")] = 10,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Continue until the task has ended.")] = False,
+    raw: Raw = False,
     framework: OfFramework = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -90,7 +92,7 @@ def tail(
     from mesos_actor.runtime.sandbox_client import SandboxClient
 
     async def work(sandbox: SandboxClient) -> None:
-        await print_file(sandbox, path, await sandbox.start_of_last(path, lines), follow)
+        await print_file(sandbox, path, await sandbox.start_of_last(path, lines), follow, raw)
 
     in_sandbox((masters, key_dir, insecure, timeout), task, framework, work)
 

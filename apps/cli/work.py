@@ -11,6 +11,7 @@ from typing import Annotated, Any
 import typer
 
 from mesos_actor.apps.cli.events import framework_id_of
+from mesos_actor.apps.cli.exec_command import Raw
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout, seconds, whole
 from mesos_actor.apps.cli.output import fail, note
@@ -327,6 +328,7 @@ def logs(
     tail: Annotated[
         int, typer.Option(metavar="BYTES", help="Begin so many bytes before the end.", parser=whole(0))
     ] = 0,
+    raw: Raw = False,
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -341,7 +343,7 @@ def logs(
     check_path(path, "--file")
 
     async def show(box: SandboxClient) -> None:
-        if not await print_file(box, path, -tail, follow) and not file and sys.stderr.isatty():
+        if not await print_file(box, path, -tail, follow, raw) and not file and sys.stderr.isatty():
             other = "error; for standard output, leave out" if stderr else "output; for standard error, add"
             note(f"mesos-actor: {box.task_id} has written nothing to standard {other} --stderr")
 

@@ -296,6 +296,7 @@ def _access(view: View, match: Mapping[str, str], after: int) -> Iterable[Candid
     access, name = view.cluster.access, view.viewer.principal
     rules = [rule for rule in access.table.rules if access.has(name, "all") or name in (rule.name, *rule.members)]
     row = {"enforced": access.enforced, "rules": rules, "only_of": "" if access.has(name, "all") else name}
+    row["asker"] = name
     return [("1", row.copy, 1)] if after < 1 else []
 
 

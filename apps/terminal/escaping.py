@@ -1,0 +1,42 @@
+"""Makes a stranger's output safe for a terminal, which would otherwise obey its control sequences."""
+
+from __future__ import annotations
+
+import codecs
+import re
+
+MAX_PARAMETER_CHARS = 64
+_BEGINNING = rf"\x1b\[[0-9;:]{{0,{MAX_PARAMETER_CHARS}}}"
+_CONTROL = re.compile(rf"({_BEGINNING}m|\x1b\[K)|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
+_UNFINISHED = re.compile(rf"({_BEGINNING}|\x1b)\Z")
+RESET = b"\x1b[0m"
+
+
+class Escaper:
+    """Filters one stream. Text, tabs, line ends, colours and the erasing of a line's rest pass. Other control
+    characters, and bytes that are not text in `encoding`, are written as `\\x1b`."""
+
+    def __init__(self, encoding: str) -> None:
+        self._encoding = encoding
+        self._decoder = codecs.getincrementaldecoder(encoding)("backslashreplace")
+        self._held = ""
+        self._is_styled = False
+
+    def filter(self, data: bytes) -> bytes:
+        """Return what to write for `data`. An unfinished character or colour is held back until the next call."""
+        text = self._held + self._decoder.decode(data)
+        unfinished = _UNFINISHED.search(text)
+        self._held = unfinished[0] if unfinished else ""
+        return self._escaped(text.removesuffix(self._held))
+
+    def finish(self) -> bytes:
+        """Return what was held back, and then the end of any colour, which could make later output invisible."""
+        rest, self._held = self._held + self._decoder.decode(b"", final=True), ""
+        return self._escaped(rest) + (RESET if self._is_styled else b"")
+
+    def _escaped(self, text: str) -> bytes:
+        return _CONTROL.sub(self._replacement, text).encode(self._encoding)
+
+    def _replacement(self, found: re.Match[str]) -> str:
+        self._is_styled = self._is_styled or bool(found[1])
+        return found[1] or f"\\x{ord(found[0]):02x}"

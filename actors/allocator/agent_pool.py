@@ -15,6 +15,7 @@ from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.resources.bundle import total as sum_of
+from mesos_actor.protocol.resources.details import REVOCABLE
 
 Bundle: TypeAlias = tuple[Resources, Vector]
 
@@ -73,6 +74,32 @@ class AgentPool:
         """The free, unreserved scalars."""
         return self._kinds.vector(self.free.unreserved())
 
+    def split(self) -> tuple[str, Bundle, Bundle] | None:
+        """(role, unreserved, reserved): the two parts of the free resources, if exactly one role has a reservation in
+        them. None otherwise, or if any are revocable or shared."""
+        role, unreserved, reserved = "", [], []
+        for entry in self.free.entries:
+            if entry.details is not None and entry.is_shared:
+                return None
+            if entry.role == "*":
+                unreserved.append(entry)
+            elif entry.role == role or not (role or entry.role == REVOCABLE):
+                role = entry.role
+                reserved.append(entry)
+            else:
+                return None
+        if not role:
+            return None
+        resources = Resources(tuple(reserved))
+        vector = self._kinds.vector(resources)
+        return role, (Resources(tuple(unreserved)), tuple(map(sub, self.free_vector, vector))), (resources, vector)
+
+    def take_part(self, client: RoleMember, part: Bundle, rest: Bundle) -> None:
+        """Allocate `part` to `client`. `part` and `rest` must add up to the free resources."""
+        self.free, self.free_vector = rest
+        self.version += 1
+        self._hold(client, *part)
+
     def take_all(self, client: RoleMember) -> Bundle:
         """Allocate all free resources to `client`, and return them."""
         bundle = (self.free, self.free_vector)
@@ -89,11 +116,9 @@ class AgentPool:
         """Allocate `resources`, which must be free, to `client`."""
         if resources is self.free:
             self.take_all(client)
-            return
-        self.free = self.free - resources
-        self.free_vector = tuple(map(sub, self.free_vector, vector))
-        self.version += 1
-        self._hold(client, resources, vector)
+        else:
+            rest = self.free - resources, tuple(map(sub, self.free_vector, vector))
+            self.take_part(client, (resources, vector), rest)
 
     def use(self, client: RoleMember, resources: Resources) -> Vector:
         """Record that `client` uses `resources`, whether or not they were free. Returns their scalars."""

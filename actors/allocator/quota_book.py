@@ -51,15 +51,14 @@ NO_DEFAULT_LIMIT = DefaultLimit(frozenset(), 1_000, {}, {})
 class Meter:
     """One scalar kind in one account. All amounts are thousandths."""
 
-    __slots__ = ("above", "below", "chain", "guarantee", "limit", "load", "place", "upwards")
+    __slots__ = ("below", "chain", "guarantee", "limit", "load", "parent", "place")
 
     def __init__(self, place: int, parent: Meter | None, guarantee: int, limit: int) -> None:
         self.place = place
         """The kind's index in a vector."""
         self.chain: tuple[Meter, ...] = (self,) if parent is None else (*parent.chain, self)
         """The meters from the root to this one."""
-        self.upwards, self.above = self.chain[::-1], self.chain[-2::-1]
-        """The same from this one to the root, and without this one."""
+        self.parent = parent
         self.guarantee = guarantee
         self.limit = limit
         self.below = 0
@@ -82,7 +81,7 @@ class Meter:
         """Add consumption and children's headroom here and in all ancestors. A parent's load changes only as far as
         the child's load is above its guarantee. Returns whether every load is below its limit."""
         has_room, change = True, amount + headroom
-        for meter in self.upwards:
+        for meter in reversed(self.chain):
             before, guarantee = meter.load, meter.guarantee
             meter.load = load = before + change
             if load >= meter.limit:
@@ -125,32 +124,33 @@ class Account:
         """One for each kind that any quota names."""
         self.guaranteed = tuple(meter for meter in self.meters if meter.guarantee)
 
-    def charge(self, vector: Vector, sign: int = 1) -> bool:
-        """Add `vector`, or subtract it, here and in all ancestors. After an addition, returns whether every one of them
-        can still keep its children's headroom within its limit, with room to spare."""
+    def charge(self, vector: Vector, sign: int = 1) -> None:
+        """Add `vector`, or subtract it, here and in all ancestors."""
+        for meter in self.meters:
+            meter.add(sign * vector[meter.place])
+
+    def consume(self, vector: Vector) -> bool:
+        """A faster `charge` for a vector without negative amounts. Returns whether this account and every ancestor can
+        still keep its children's headroom within its limit, with room to spare."""
         has_room = True
-        for own in self.meters:
-            amount = sign * vector[own.place]
-            if amount < 0:
-                own.add(amount)
-                continue
-            for meter in own.upwards:  # `Meter.add`, shortened for two common cases: this runs for every offer
-                before = meter.load
-                load = before + amount
-                if before >= meter.guarantee:
-                    meter.load = load
-                    if load >= meter.limit:
-                        has_room = False
-                    continue
-                if load < meter.guarantee and load < meter.limit:  # all of it was headroom
-                    meter.load = load
-                    for outer in meter.above:
-                        outer.below -= amount
-                        if outer.load >= outer.limit:
-                            has_room = False
-                elif not meter.add(amount):
+        meter: Meter | None
+        for meter in self.meters:  # `Meter.add`, shortened for two common cases: this runs for every offer
+            amount = vector[meter.place]
+            while meter is not None and (load := meter.load) >= meter.guarantee:  # none of it was headroom
+                meter.load = load = load + amount
+                if load >= meter.limit:
                     has_room = False
-                break
+                meter = meter.parent
+            if meter is None:
+                continue
+            if (load := meter.load + amount) < meter.guarantee and load < meter.limit:  # all of it was headroom
+                meter.load = load
+                while (meter := meter.parent) is not None:
+                    meter.below -= amount
+                    if meter.load >= meter.limit:
+                        has_room = False
+            elif not meter.add(amount):
+                has_room = False
         return has_room
 
     def admits(self, vector: Vector) -> bool:
@@ -250,6 +250,6 @@ class QuotaBook:
         for account, vector in self._idle.pop(agent, ()):
             account.charge(vector, -1)
         for account, vector in charges:
-            account.charge(vector)
+            account.consume(vector)
         if charges:
             self._idle[agent] = charges

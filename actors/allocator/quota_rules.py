@@ -43,6 +43,8 @@ def within_quota(account: Account, bundle: Bundle, kinds: Kinds) -> Bundle | Non
     if (is_reserved and len(resources.roles()) == 1) or account.admits(vector):  # own reservations count already
         return bundle
     rooms = {role: account.room(kinds.zero, role) for role in {"*", *resources.roles()}}
+    if len(rooms) == 1 and not all(rooms["*"][place] for place in ESSENTIAL):  # a role at its limit: no need to cut
+        return None
     kept = {}
     for entry in sorted(resources.entries, key=lambda entry: (entry.role == "*", -len(entry.role))):
         place = kinds.place_of(entry)

@@ -6,8 +6,9 @@ how often they were chosen, then by name. A role with both frameworks and child 
 leaf `.`, which has the default weight and competes with the child roles.
 (Mesos: src/master/allocator/mesos/sorter/drf/sorter.cpp)
 
-Shares are integers, so that ties are exact: an amount of kind k is multiplied by lcm(totals) / total of k. The division
-by the weight uses WEIGHT_SHIFT extra bits, and is exact for weights below 2**32.
+Shares are integers, so that ties are exact: an amount of kind k is multiplied by lcm(totals) / total of k. They have
+WEIGHT_SHIFT extra bits, so that the division by the weight is exact for weights below 2**32. The default weight counts
+as 1, and needs no division.
 
 Every group holds its live children in a sorted list: a change costs two binary searches, and the smallest is at the
 front. Unlike a heap, the list can be read in order without removing entries.
@@ -18,7 +19,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator
 from math import lcm
-from operator import add, mul, sub
+from operator import add, mul, neg
 
 from mesos_actor.actors.allocator.nodes import DEFAULT_WEIGHT_MILLI, Entry, Group, Node, RoleMember, RoleNode
 from mesos_actor.actors.allocator.vectors import Kinds, Vector
@@ -47,13 +48,13 @@ class RoleTree:
 
     def first(self, group: Group | None = None) -> RoleMember | None:
         """The client who is next in the group or the whole tree, or None when there is none."""
-        group = group or self.root
-        while group.order:
-            node = group.order[0][3]
-            if isinstance(node, RoleMember):
+        order = (group or self.root).order
+        while order:
+            node = order[0][3]
+            if not isinstance(node, Group):
+                assert isinstance(node, RoleMember)
                 return node
-            assert isinstance(node, Group)
-            group = node
+            order = node.order
         return None
 
     def walk(self, group: Group | None = None) -> Iterator[RoleMember]:
@@ -82,9 +83,7 @@ class RoleTree:
         has_rivals = False
         while (group := node.parent) is not None:
             if len(group.order) > 1:
-                key = max(map(mul, map(add, node.amounts, vector), self._factors))
-                if isinstance(node, Group):
-                    key = (key << WEIGHT_SHIFT) // node.weight_milli
+                key = self._key(node, map(add, node.amounts, vector))
                 if key > group.order[-1][0] or group.order[-1][3] is node:
                     return False
                 has_rivals = True
@@ -94,47 +93,48 @@ class RoleTree:
     def charge(self, client: RoleMember, vector: Vector, picks: int = 0) -> None:
         """Add `vector` to the client's allocation, and `picks` to the number of times it was chosen."""
         if client.account is not None:
-            client.account.charge(vector)
+            client.account.consume(vector)
         self.move(client, vector, picks)
 
     def move(self, client: RoleMember, vector: Vector, picks: int) -> None:
         """Like `charge`, if the client's quota account was charged already."""
-        factors = self._factors
         node: Node = client
-        group = node.parent
-        while group is not None:
-            old = node.entry
-            if len(vector) == 3:  # only cpus, mem and disk, as in most clusters: unrolling saves a third of the time
-                x, y, z = vector
-                a, b, c = node.amounts
-                node.amounts = (a := a + x, b := b + y, c := c + z)
-                x, y, z = factors
-                key = a * x
-                if (b := b * y) > key:
-                    key = b
-                if (c := c * z) > key:
-                    key = c
+        # Only cpus, mem and disk, as in most clusters: writing out their sums saves a third of the time.
+        is_usual = len(vector) == 3
+        more_cpus, more_mem, more_disk = vector if is_usual else (0, 0, 0)
+        per_cpu, per_mem, per_disk = self._factors if is_usual else (0, 0, 0)
+        while (group := node.parent) is not None:
+            if is_usual:
+                cpus, mem, disk = node.amounts
+                node.amounts = (cpus := cpus + more_cpus, mem := mem + more_mem, disk := disk + more_disk)
+                key = cpus * per_cpu
+                if (other := mem * per_mem) > key:
+                    key = other
+                if (other := disk * per_disk) > key:
+                    key = other
             else:
                 node.amounts = amounts = tuple(map(add, node.amounts, vector))
-                key = max(map(mul, amounts, factors))
-            node.picks += picks
-            if old is not None:
-                if node is not client:
-                    key = (key << WEIGHT_SHIFT) // node.weight_milli
-                node.entry = entry = (key, node.picks, node.name, node)
+                key = max(map(mul, amounts, self._factors))
+            node.picks = chosen = node.picks + picks
+            if (old := node.entry) is not None:
+                if node is not client and node.weight_milli != DEFAULT_WEIGHT_MILLI:
+                    key = key * DEFAULT_WEIGHT_MILLI // node.weight_milli
+                node.entry = entry = (key, chosen, node.name, node)
                 order = group.order
                 del order[0 if order[0] is old else bisect_left(order, old)]
                 insort(order, entry)
-            node, group = group, group.parent
+            node = group
 
     def discharge(self, client: RoleMember, vector: Vector) -> None:
         """Subtract `vector` from the client's allocation."""
-        self.charge(client, tuple(map(sub, self._kinds.zero, vector)))
+        if client.account is not None:
+            client.account.charge(vector, -1)
+        self.move(client, tuple(map(neg, vector)), 0)
 
     def refresh(self, totals: Vector) -> None:
         """Sort the whole tree again for new totals."""
         self.totals = totals
-        self._whole = lcm(*(amount for amount in totals if amount > 0))
+        self._whole = lcm(*(amount for amount in totals if amount > 0)) << WEIGHT_SHIFT
         self._factors = tuple(self._whole // amount if amount > 0 else 0 for amount in totals)
         groups = [self.root]
         for group in groups:
@@ -252,10 +252,12 @@ class RoleTree:
             client.parent = role
 
     def entry_of(self, node: Node) -> Entry:
-        key = max(map(mul, node.amounts, self._factors))
-        if isinstance(node, Group):
-            key = (key << WEIGHT_SHIFT) // node.weight_milli
-        return (key, node.picks, node.name, node)
+        return (self._key(node, node.amounts), node.picks, node.name, node)
+
+    def _key(self, node: Node, amounts: Iterable[int]) -> int:
+        """The node's weighted share if it held `amounts`."""
+        share: int = max(map(mul, amounts, self._factors))
+        return share if node.weight_milli == DEFAULT_WEIGHT_MILLI else share * DEFAULT_WEIGHT_MILLI // node.weight_milli
 
     def _replace(self, node: Node) -> None:
         if node.entry is not None and node.parent is not None:

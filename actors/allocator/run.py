@@ -69,9 +69,12 @@ def _run(
         client = first_owed() if owed else first()
         if client is None:
             break
-        if not pool.is_plain or client.filters or client.wanted or starving or has_rules:
+        if client.filters or client.wanted or starving or has_rules:
             this.visit(pool)
-        elif client.account is None or client.account.charge(pool.free_vector):
+        elif not pool.is_plain:
+            if not this.offer_both_parts(pool, client):
+                this.visit(pool)
+        elif client.account is None or client.account.consume(pool.free_vector):
             # Fast path: the result of `visit` for nearly every agent of a large run, without its checks.
             resources, vector = pool.take_all(client)
             move(client, vector, 1)
@@ -134,6 +137,39 @@ class _Run:
             if client in self.starving:
                 self.starving.remove(client)
 
+    def offer_both_parts(self, pool: AgentPool, client: RoleMember) -> bool:
+        """The fast path for an agent with one role's reservation, in a run without further rules: `client`, who is next
+        and has no filters or demand, gets the unreserved part, and the next client of that role gets the rest.
+        Returns False at the first step that needs the checks of `visit`, which must then continue."""
+        state, tree = self.state, self.state.tree
+        if (parts := pool.split()) is None:
+            return False
+        role, unreserved, reserved = parts
+        resources, vector = unreserved
+        if role in client.scopes or not (state.is_allocatable(vector) and state.is_allocatable(reserved[1])):
+            return False
+        if client.account is not None and not client.account.consume(vector):
+            client.account.charge(vector, -1)
+            return False
+        pool.take_part(client, unreserved, reserved)
+        tree.move(client, vector, 1)
+        self.offers.append(Allocation(client.framework_id, pool.agent_id, client.role, resources))
+
+        resources, vector = reserved
+        node = tree.roles.get(role)
+        owner = None if node is None or node.entry is None else tree.first(node)
+        if owner is None or owner.filters or owner.wanted:
+            return False
+        if state.book is not None and (account := owner.account) is not None:
+            is_own = owner.role == account.role == role and vector[0] and vector[1]  # `within_quota` never cuts it
+            if not (is_own and state.book.hand_over(pool.agent_id, account, vector)):
+                return False
+        pool.take_all(owner)
+        tree.move(owner, vector, 1)
+        del state.open[pool]
+        self.offers.append(Allocation(owner.framework_id, pool.agent_id, owner.role, resources))
+        return True
+
     def _choose(self, pool: AgentPool, only_reserved: bool) -> tuple[RoleMember, list[Part]] | None:
         """The first client that may get anything on the agent, and what it gets: for a gang, also on other agents."""
         found, without_room, known = None, [], len(self._beyond_allowance)
@@ -188,8 +224,8 @@ class _Run:
         state = self.state
         self._put_back((*self._parked, *self._without_room))
         self._may_park = False
-        for pool in candidates if self._without_room else ():
-            if not pool.is_plain and pool in state.open:
+        for pool in filter(state.open.__contains__, candidates) if self._without_room else ():
+            if not pool.is_plain:
                 self.visit(pool, only_reserved=True)
         self._put_back(self._beyond_allowance)
         state.runs += bool(self.offers)

@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 
+from mesos_actor.actors.allocator import run
 from mesos_actor.actors.allocator.claims import Claim
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.interface import Allocation
@@ -138,6 +139,32 @@ def test_no_offer_exceeds_a_limit_and_none_is_forgotten(seed: int) -> None:
         for back in [held.pop() for _ in range(min(len(held), rng.randrange(4)))]:
             allocator.recover(back.framework_id, back.agent_id, back.role, back.resources, rng.choice((0, 10**9)))
         allocator.set_agent_active(AgentId(f"a{rng.randrange(3)}"), rng.random() < 0.7)
+
+
+UNRESERVED = [FOUR, FOUR, "cpus:0.001", "mem:64"]
+RESERVED = ["cpus(R):1;mem(R):64", "cpus(R):1;mem(R):64", "mem(R):64", "disk(R):5", "cpus(R):1;mem(z):64"]
+
+
+def offers_with_reservations(seed: int) -> list[Allocation]:
+    """The offers of some runs on drawn agents. Most offers come back, some with a filter."""
+    rng, made = random.Random(seed), list[Allocation]()
+    totals = [f"{rng.choice(UNRESERVED)};{rng.choice(RESERVED).replace('R', rng.choice(ROLES))}" for _ in range(12)]
+    quotas = [quota(role, limits=f"cpus:{rng.randrange(16)}") for role in rng.sample(ROLES[1:], seed % 6)]
+    allocator = build(totals, ROLES, *quotas)
+    for _ in range(4):
+        asker = rng.choice(ROLES)
+        allocator.set_demand(FrameworkId(asker), [Demand(Role(asker), Resources.of(cpus=2), rng.randrange(2))])
+        made += (new := offers(allocator))
+        for back in new[1:]:
+            allocator.recover(back.framework_id, back.agent_id, back.role, back.resources, rng.choice((0, 0, 0, 9)))
+    return made
+
+
+def test_the_fast_path_for_reservations_makes_the_same_offers(monkeypatch: pytest.MonkeyPatch) -> None:
+    fast = [offers_with_reservations(seed) for seed in range(24)]
+    monkeypatch.setattr(run._Run, "offer_both_parts", lambda *_: False)
+
+    assert fast == [offers_with_reservations(seed) for seed in range(24)]
 
 
 @pytest.mark.parametrize(

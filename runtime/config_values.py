@@ -55,7 +55,14 @@ _MAY_BE_ZERO = (
 
 
 def refused(where: str, value: object, problem: str, fix: str) -> ConfigError:
-    return ConfigError(f"{where}: {shown(value)} {problem}; {fix}")
+    return ConfigError(
+        f"{where}: {shown(without_password(value) if isinstance(value, str) else value)} {problem}; {fix}"
+    )
+
+
+def without_password(value: str) -> str:
+    """Return a setting's value without the user and password of a `zk://` URL."""
+    return f"zk://***@{value.rpartition('@')[2]}" if value.startswith("zk:") and "@" in value else value
 
 
 def nearest(name: str, valid: Iterable[str]) -> str:

@@ -59,7 +59,11 @@ def start(
     ] = None,
     announce: Annotated[
         str | None,
-        typer.Option(metavar="zk://HOSTS/PATH", help="Announce this master in ZooKeeper, for clients of Apache Mesos."),
+        typer.Option(
+            metavar="zk://HOSTS/PATH",
+            help="Announce this master in ZooKeeper, for clients of Apache Mesos. "
+            "For zk://USER:PASSWORD@HOSTS/PATH, give file:///PATH of a file with the URL.",
+        ),
     ] = None,
     otlp_endpoint: Annotated[
         str | None,

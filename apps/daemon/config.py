@@ -176,11 +176,16 @@ def _otlp_url(where: str, value: object) -> str:
 
 def _zookeeper_url(where: str, value: object) -> str:
     url = config_values.text(where, value)
-    if "@" in url:
-        raise ConfigError(f"{where}: ZooKeeper credentials are not supported; write zk://HOST:PORT[,…]/PATH")
-    found = re.fullmatch(r"zk://([\w.-]+:\d+(?:,[\w.-]+:\d+)*)(?:/\w[\w.-]*)+/?", url)
+    if url.startswith("file://"):
+        try:
+            url = Path(url.removeprefix("file://")).read_text().strip()
+        except (OSError, ValueError) as error:
+            raise refused(
+                where, value, f"cannot be read ({type(error).__name__})", "name a file with the URL"
+            ) from None
+    found = re.fullmatch(r"zk://(?:[^:\s]+:\S+@)?([\w.-]+:\d+(?:,[\w.-]+:\d+)*)(?:/\w[\w.-]*)+/?", url)
     if found is None:
-        raise refused(where, value, "is not a ZooKeeper URL", "write zk://HOST:PORT[,…]/PATH")
+        raise refused(where, value, "is not a ZooKeeper URL", "write zk://[USER:PASSWORD@]HOST:PORT[,…]/PATH")
     for server in found[1].split(","):
         config_values.host_and_port(where, server)
     if importlib.util.find_spec("kazoo") is None:

@@ -36,11 +36,10 @@ async def master_gateway(
         attributes=config.attributes,
         trust=config.http_trust,
         tls=config.http_tls,
-        announce=config.announce,
         log_json=config.log_json,
         log_level=config.log_level,
     )
-    async with contextlib.aclosing(GatewaySupervisor(settings, log)):
+    async with contextlib.aclosing(GatewaySupervisor(settings, config.announce, log)):
         yield
 
 

@@ -19,6 +19,7 @@ from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.config_values import without_password
 
 ACCEPTS: Mapping[type[Message], Sender] = {ReloadSettings: Sender.KEY_HOLDER}
 
@@ -83,7 +84,7 @@ def shown_value(value: Any) -> str:
         return "true" if value else "false"
     if isinstance(value, tuple) and all(isinstance(item, str) for item in value):
         return ",".join(value)
-    return "" if value is None else str(value)
+    return "" if value is None else without_password(str(value))
 
 
 class SettingsPort:

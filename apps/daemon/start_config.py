@@ -56,7 +56,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     http_tls: str = "off"
     """`on`: HTTP needs TLS, except from executors. `optional`: plain HTTP is served too, as native drivers need."""
     announce: str = ""
-    """`zk://HOST:PORT[,…]/PATH` at which a master's gateway is announced in ZooKeeper; empty: nowhere."""
+    """`zk://[USER:PASSWORD@]HOST:PORT[,…]/PATH` at which a master's gateway is announced; empty: nowhere."""
     otlp_endpoint: str = ""
     """The base URL of an OTLP/HTTP receiver to which a master exports a trace of each task; empty: no tracing."""
     work_dir: Path

@@ -18,7 +18,7 @@ from mesos_actor.apps.gateway.credentials import Credentials
 from mesos_actor.apps.gateway.host import HostLoadPort
 from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
 from mesos_actor.apps.gateway.sasl import SaslServer
-from mesos_actor.apps.gateway.supervisor import GatewayConfig
+from mesos_actor.apps.gateway.supervisor import ANNOUNCE_VARIABLE, GatewayConfig
 from mesos_actor.apps.gateway.team_meter import TeamMeter
 from mesos_actor.apps.gateway.tls import ACCEPT_BATCH, Tls, turn_away
 from mesos_actor.apps.page.files import page_files
@@ -88,8 +88,8 @@ class Gateway:
         async with runtime:
             asyncio.get_running_loop().add_reader(sys.stdin, runtime.request_stop)
             tasks = [asyncio.create_task(self._accept())]
-            if self._config.announce:
-                tasks.append(asyncio.create_task(self._announce()))
+            if url := os.environ.get(ANNOUNCE_VARIABLE):
+                tasks.append(asyncio.create_task(self._announce(url)))
             for task in tasks:
                 task.add_done_callback(lambda _: runtime.request_stop())
             await runtime.wait()
@@ -121,10 +121,10 @@ class Gateway:
             if context is None or (taken := taken + 1) % ACCEPT_BATCH == 0:
                 await asyncio.sleep(0)  # read requests during a flood of connections, too
 
-    async def _announce(self) -> None:
+    async def _announce(self, url: str) -> None:
         from mesos_actor.apps.gateway.zookeeper import announce
 
-        await announce(self._config.announce, self._config.masters[0], self._actor.facts, self._log)
+        await announce(url, self._config.masters[0], self._actor.facts, self._log)
 
 
 def main() -> int:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import socket
 import subprocess
 import sys
@@ -21,6 +22,8 @@ RESTART_INTERVAL_S = 2.0
 """Minimum interval between two starts."""
 STOP_TIMEOUT_S = 3.0
 """Time that the gateway has to exit before it is killed."""
+ANNOUNCE_VARIABLE = "MESOS_ACTOR_ANNOUNCE"
+"""Passes the URL of `--announce` to the gateway. It can have a password, and every user can read arguments."""
 
 
 class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,7 +37,6 @@ class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The directory `authorized` within the key directory; empty in a cluster without keys."""
     hostname: str
     trust: tuple[str, ...]
-    announce: str
     log_json: bool
     log_level: str
     attributes: Attributes = Attributes()
@@ -44,8 +46,9 @@ class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
 class GatewaySupervisor:
     """Keeps a gateway process running until `aclose`. Needs a running event loop."""
 
-    def __init__(self, config: GatewayConfig, log: Log) -> None:
+    def __init__(self, config: GatewayConfig, announce: str, log: Log) -> None:
         self._command = [sys.executable, "-m", "mesos_actor.apps.gateway", msgspec.json.encode(config).decode()]
+        self._environment = os.environ | {ANNOUNCE_VARIABLE: announce}
         self._log = log
         self._task = asyncio.get_running_loop().create_task(self._supervise())
 
@@ -70,7 +73,7 @@ class GatewaySupervisor:
         ours, theirs = socket.socketpair()
         with ours:
             with theirs:
-                process = subprocess.Popen(self._command, stdin=theirs.fileno())
+                process = subprocess.Popen(self._command, stdin=theirs.fileno(), env=self._environment)
             try:
                 ours.setblocking(False)
                 await asyncio.get_running_loop().sock_recv(ours, 1)

@@ -2,7 +2,8 @@
 
 Such clients use the ephemeral node `json.info_<sequence>` with the lowest sequence number. Every gateway that reaches
 the leader keeps one node, since every gateway serves every client. An election therefore moves no client. The cluster
-itself never reads ZooKeeper.
+itself never reads ZooKeeper. With a user and password in the URL, all may read the nodes and only that user may change
+them, as in Mesos.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from typing import Any
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 from kazoo.handlers.threading import KazooTimeoutError
+from kazoo.security import READ_ACL_UNSAFE, Permissions, make_digest_acl
 
 from mesos_actor.actors.gateway_parts.facts import Facts
 from mesos_actor.protocol.mesos.codec import write_json
-from mesos_actor.runtime.config_values import host_and_port
+from mesos_actor.runtime.config_values import host_and_port, without_password
 from mesos_actor.runtime.logs import Log
 
 TIMEOUT_S = 10.0
@@ -28,14 +30,28 @@ CHECK_INTERVAL_S = 1.0
 WITHDRAW_AFTER_S = 30.0
 """A gateway that has reached no leader for this long deletes its node, so that clients move to another gateway."""
 PREFIX = "json.info_"
+UNPROTECTED = (
+    "announced, but any team's task that reaches ZooKeeper can redirect the clients, because others may write this "
+    "path; announce a new path with zk://USER:PASSWORD@"
+)
 
 
 class Announcement:
-    """One ephemeral node below `path`, kept through the kazoo `client`."""
+    """One ephemeral node below `path`, kept through the kazoo `client`. `credentials` is the `USER:PASSWORD` with which
+    that client authenticates, or empty."""
 
-    def __init__(self, client: Any, path: str) -> None:
+    def __init__(self, client: Any, path: str, credentials: str = "") -> None:
         self._client = client
         self._path = path
+        user, _, password = credentials.partition(":")
+        self._own = [make_digest_acl(user, password, all=True)] if credentials else []
+        self._acl = [*READ_ACL_UNSAFE, *self._own] if credentials else None
+
+    def is_protected(self) -> bool:
+        """Whether nobody else may add or delete nodes. The path may be older than our credentials, or another's.
+        Blocks, and raises like `update`."""
+        acl, _ = self._client.get_acls_async(self._path).get(timeout=TIMEOUT_S)
+        return all(entry.perms == Permissions.READ or entry in self._own for entry in acl)
 
     def update(self, data: bytes | None) -> None:
         """Create the node with `data` if it is missing, or delete it if `data` is None.
@@ -43,7 +59,7 @@ class Announcement:
         Blocks. Raises KazooException or KazooTimeoutError.
         """
         client = self._client
-        client.ensure_path_async(self._path).get(timeout=TIMEOUT_S)
+        client.ensure_path_async(self._path, self._acl).get(timeout=TIMEOUT_S)
         # The node is found by its session, because the response to a successful `create` can be lost.
         names = client.get_children_async(self._path).get(timeout=TIMEOUT_S)
         own = [node for name in names if self._is_own(node := f"{self._path}/{name}")]
@@ -51,7 +67,9 @@ class Announcement:
             for node in own:
                 client.delete_async(node).get(timeout=TIMEOUT_S)
         elif not own:
-            client.create_async(f"{self._path}/{PREFIX}", data, ephemeral=True, sequence=True).get(timeout=TIMEOUT_S)
+            client.create_async(f"{self._path}/{PREFIX}", data, self._acl, ephemeral=True, sequence=True).get(
+                timeout=TIMEOUT_S
+            )
 
     def _is_own(self, node: str) -> bool:
         session = self._client.client_id
@@ -64,9 +82,11 @@ class Announcement:
 async def announce(url: str, own: str, facts: Facts, log: Log) -> None:
     """Keep the gateway at `own` (`host:port`) announced at `url` until cancelled. Failures are logged and retried."""
     logging.getLogger("kazoo").addHandler(logging.NullHandler())  # its raw lines would break --log-json
-    hosts, _, path = url.removeprefix("zk://").partition("/")
-    client = KazooClient(hosts, timeout=TIMEOUT_S, connection_retry={"max_tries": -1, "max_delay": TIMEOUT_S})
-    announcement = Announcement(client, f"/{path}".rstrip("/"))
+    credentials, _, place = url.removeprefix("zk://").rpartition("@")
+    hosts, _, path = place.partition("/")
+    retry, logins = {"max_tries": -1, "max_delay": TIMEOUT_S}, [("digest", credentials)] if credentials else []
+    client = KazooClient(hosts, timeout=TIMEOUT_S, connection_retry=retry, auth_data=logins)
+    announcement = Announcement(client, f"/{path}".rstrip("/"), credentials)
     host, port = host_and_port("masters", own)
     withdraw_s, logged = 0.0, "withdrawn"
     client.start_async()
@@ -82,11 +102,15 @@ async def announce(url: str, own: str, facts: Facts, log: Log) -> None:
                 ip = await asyncio.to_thread(socket.gethostbyname, host)
                 data = write_json("MasterInfo", facts.master(f"{ip}:{port}"))
                 await asyncio.to_thread(announcement.update, data if state == "announced" else None)
+                is_shared = state == "announced" and facts.mirror.access.has_rivals
+                if is_shared and not await asyncio.to_thread(announcement.is_protected):
+                    state = UNPROTECTED
             except (KazooException, KazooTimeoutError, OSError) as error:
                 state = f"failed, and will be retried: {error!r}"
             if state != logged:
                 logged = state
-                log.event("info" if state == "announced" else "warning", "zookeeper", {"url": url, "text": state})
+                fields = {"url": without_password(url), "text": state}
+                log.event("info" if state == "announced" else "warning", "zookeeper", fields)
     finally:
         client.stop()
         client.close()

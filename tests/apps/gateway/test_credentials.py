@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.daemon.config import load_config
+from mesos_actor.apps.daemon.reload import shown_value
 from mesos_actor.apps.gateway.credentials import Credentials, create_secret
 from mesos_actor.protocol.errors import ConfigError, SecurityError
 from tests.actors.gateway_cluster import Cluster
@@ -87,3 +88,14 @@ def test_a_browser_gets_jsonp_only_for_our_own_pages(referer: str, foreign: bool
 def test_settings_that_cannot_work_are_refused(options: dict[str, object], text: str) -> None:
     with pytest.raises(ConfigError, match=text):
         load_config({"http": "on", **options})
+
+
+def test_the_password_of_zookeeper_is_read_from_a_file_and_never_shown(tmp_path: Path) -> None:
+    url = "zk://me:sword/f@sh@h1:2181/mesos"
+    (tmp_path / "url").write_text(f"{url}\n")
+
+    assert load_config({"http": "on", "announce": f"file://{tmp_path}/url"}).announce == url
+    assert shown_value(url) == "zk://***@h1:2181/mesos"
+    for options in ({"announce": url}, {"http": "on", "announce": f"{url}/?"}):
+        with pytest.raises(ConfigError, match=r"zk://\*\*\*@h1"):
+            load_config(options)

@@ -6,7 +6,9 @@ Values are computed from the mirror. Metrics that this cluster does not measure 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.json import encode
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.gateway_parts.mirroring.mirror_events import (
@@ -22,7 +24,7 @@ from mesos_actor.actors.gateway_parts.mirroring.mirrored_words import is_active,
 from mesos_actor.actors.metric_names import MESSAGE_METRICS
 from mesos_actor.actors.metrics.cluster_series import allocated
 from mesos_actor.actors.metrics.series import Metrics, heading, series_lines
-from mesos_actor.actors.metrics.traffic import with_sums
+from mesos_actor.actors.metrics.traffic import COUNTERS, with_sums
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.gateway import HostLoad
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
@@ -32,6 +34,10 @@ MEASURED = ("cpus", "mem", "disk", "gpus")
 ENDS = ("dropped", "error", "failed", "finished", "gone", "gone_by_operator", "killed", "lost")
 """Mesos' names of terminal states. `lost` stays 0, because this cluster uses the more specific states."""
 GOING_ON = ("killing", "running", "staging", "starting", "unreachable")
+MAX_TEAM_BYTES = 4 << 20
+"""Among several teams, the estimated size of the metrics of one team's frameworks. Its later frameworks have none."""
+SUFFIX_BYTES = 40
+"""The estimated size of a metric after its framework's prefix, with its value."""
 
 
 class Counts:
@@ -85,10 +91,21 @@ def snapshot(state: MirroredState, counts: Counts, listeners: int, elected: bool
     if state.master is not None:
         found["master/uptime_secs"] = max(0, now_us - state.master.elected_us) / SECOND_US
     found |= _agents(state, counts) | _resources(state) | _frameworks(state) | _tasks(state, counts)
-    for framework in state.frameworks.values():
-        if not framework.row.unregistered_us:
-            found |= _framework(framework, counts)
+    for framework in _measured(state):
+        found |= _framework(framework, counts)
     return found
+
+
+def _measured(state: MirroredState) -> Iterator[MirroredFramework]:
+    """Yield the frameworks that have metrics of their own."""
+    sizes_bytes = Counter[str]()
+    for framework in (one for one in state.frameworks.values() if not one.row.unregistered_us):
+        info = framework.row.info
+        if team := state.access.timed_team(info.principal):
+            count = len(COUNTERS) + len(ENDS) + len(GOING_ON) + len(info.roles)
+            sizes_bytes[team] += count * (len(encode(_prefix(framework))) + SUFFIX_BYTES) + len(encode(info.roles))
+        if sizes_bytes[team] <= MAX_TEAM_BYTES:
+            yield framework
 
 
 def of_host(load: HostLoad) -> Metrics:
@@ -107,9 +124,9 @@ def of_host(load: HostLoad) -> Metrics:
 def of_traffic(state: MirroredState, frameworks: Iterable[tuple[FrameworkId, dict[str, int]]]) -> Metrics:
     """Return the metrics of the frameworks' calls, events, offers and operations, given the leader's counters."""
     found: Metrics = {}
-    for framework_id, counts in frameworks:
-        framework = state.frameworks.get(framework_id)
-        if framework is not None and not framework.row.unregistered_us:
+    counted = dict(frameworks)
+    for framework in _measured(state):
+        if (counts := counted.get(framework.row.framework_id)) is not None:
             begin = _prefix(framework)
             found |= {f"{begin}/{name}": float(count) for name, count in with_sums(counts).items()}
     return found

@@ -17,13 +17,15 @@ from mesos_actor.actors.metrics.traffic import OFFER_OUTCOMES, Traffic
 from mesos_actor.actors.problems.listing import problems
 from mesos_actor.actors.problems.problem import Problem
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.ids import Address, Node
+from mesos_actor.protocol.fair_bounds import evicted
+from mesos_actor.protocol.ids import Address, FrameworkId, Node
 from mesos_actor.protocol.messages.base import Message
 
 ALLOCATE_TIMER = "allocate"
 MAX_PROBLEMS, MAX_PROBLEM_CHARS = 100, 1_000
 MAX_FRAMEWORKS = 1_000
-"""Limit on the frameworks, oldest first, and on the principals whose counters are reported."""
+"""Limit on the frameworks, oldest first, and on the principals whose counters are reported. Above it, the team that
+has most frameworks loses its newest."""
 
 
 def problem_series(found: Sequence[Problem]) -> Metrics:
@@ -71,10 +73,16 @@ class TermMeter:
         for principal, calls in islice(traffic.of_principal.items(), MAX_FRAMEWORKS):
             found |= {f"frameworks/{principal}/messages_{verb}": float(calls) for verb in ("received", "processed")}
         found |= problem_series(problems(self.term.operators.view(ctx)))
-        frameworks = islice(self.term.cluster.frameworks, MAX_FRAMEWORKS)
         return found | self._measure_process(), tuple(
-            (one, dict(traffic.of_framework.get(one, ()))) for one in frameworks
+            (one, dict(traffic.of_framework.get(one, ()))) for one in self._reported()
         )
+
+    def _reported(self) -> list[FrameworkId]:
+        cluster = self.term.cluster
+        newest = list(reversed(cluster.frameworks.values()))
+        teams = [cluster.access.timed_team(one.info.principal) for one in newest]
+        dropped = evicted(teams, len(newest) - MAX_FRAMEWORKS)
+        return [one.framework_id for at, one in enumerate(newest) if at not in dropped][::-1]
 
 
 class MeteredMaster(Master):

@@ -6,16 +6,22 @@ import pytest
 
 from mesos_actor import command_task
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
+from mesos_actor.actors.gateway_parts import metrics
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.metrics import cluster_series, metered_master
 from mesos_actor.actors.metrics.metered_master import MeteredMaster
 from mesos_actor.actors.metrics.series import Histogram, series, series_lines
-from mesos_actor.protocol.ids import OfferId
+from mesos_actor.protocol.ids import OfferId, OperationId
+from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Decline
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Decline, Teardown
 from mesos_actor.protocol.messages.values import Launch
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.gateway_cluster import Cluster
-from tests.actors.master_world import World
+from tests.actors.master_world import World, task
+from tests.protocol.test_access import rule
+
+TWO_TEAMS = (rule("eve", roles="lab", users=":agent"), rule("ann", roles="ads", users=":agent"))
 
 
 class MeteredWorld(World):
@@ -125,3 +131,35 @@ def test_the_launches_of_a_gang_count_as_accepts_and_share_one_cause(monkeypatch
     origins = [one.origin for inbox in world.inbox.values() for one in inbox if isinstance(one, RunTasks)]
     assert [origin and origin.cause for origin in origins] == 2 * [accepts[0].offer_ids[0]]
     assert samples(cluster)['offers_total{outcome="accepted"}'] == 2
+
+
+@pytest.mark.parametrize("is_enforced", [True, False])
+def test_a_team_has_only_its_part_of_the_frameworks_metrics(monkeypatch: pytest.MonkeyPatch, is_enforced: bool) -> None:
+    monkeypatch.setattr(metrics, "MAX_TEAM_BYTES", 50_000)
+    monkeypatch.setattr(metered_master, "MAX_FRAMEWORKS", 5)
+    world = MeteredWorld(allocator=DrfAllocator)
+    world.master.led.cluster.access.load(AccessTable(TWO_TEAMS, is_enforced))
+    for number in range(10):
+        world.framework(f"{number}" + "x" * 200, roles=("lab",), principal="eve")
+    last = world.framework(roles=("ads",), principal="ann")
+
+    found = Cluster(world).ask("/metrics/snapshot").json
+    assert (sum(len(name) for name in found if "xxx" in name) < 50_000) == is_enforced
+    assert (f"master/frameworks/f/{last}/calls" in found) == is_enforced
+    assert found["master/frameworks_active"] == 11 and f"master/frameworks/f/{last}/subscribed" in found
+
+
+def test_a_team_leaves_places_in_the_metric_of_ended_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_series, "MAX_ROLES", 4)
+    world = MeteredWorld(allocator=DrfAllocator)
+    world.master.led.cluster.access.load(AccessTable(TWO_TEAMS, enforced=True))
+    cluster = Cluster(world)
+    for number, role in enumerate(("lab/a", "lab/b", "lab/c", "lab/d", "ads")):
+        framework = world.framework(name := f"f{number}", roles=(role,))
+        world.agent(f"a{number}")
+        world.launch(framework, world.offers(name)[:1], task(), name=name)
+        cluster.settle()
+        world.deliver(f"peer:{name}/framework", Teardown(framework, OperationId(name)))
+
+    roles = {name.split('"')[1] for name in samples(cluster) if name.startswith("tasks_ended")}
+    assert roles == {"lab/a", "lab/b", "/other", "ads"}

@@ -51,7 +51,7 @@ class Drains:
         #: framework -> (the inverse offers last sent, passes since they changed)
         self._sent: dict[FrameworkId, tuple[list[InverseOffer], int]] = {}
         self._kills_left = 0
-        #: (agent, its forced drain, the deadline) -> when the evictions began in this term
+        #: (agent, its forced drain, the deadline) -> when the evictions began in this term, or last had to wait
         self._forced_us: dict[tuple[AgentId, Drain, int], int] = {}
 
     @timer("drains")
@@ -64,10 +64,10 @@ class Drains:
             if (drain := agent.drain) is not None and agent.connected:
                 late: Container[FrameworkId] = ()
                 if ctx.now_us >= agent.deadline_us:
-                    self._evict(ctx, agent, drain)
+                    is_complete = self._evict(ctx, agent, drain)
                     if drain.force:
                         key = (agent.agent_id, drain, agent.deadline_us)
-                        self._forced_us[key] = forced_us.get(key, ctx.now_us)
+                        self._forced_us[key] = forced_us.get(key, ctx.now_us) if is_complete else ctx.now_us
                         late = self._end_late_teams(ctx, agent, drain, self._forced_us[key])
                 self._finish(ctx, agent, drain, late)
         for framework_id, offers in wanted.items():
@@ -79,13 +79,13 @@ class Drains:
         framework = self.cluster.frameworks.get(framework_id)
         return framework is not None and HANDLES_DRAINS in framework.info.labels
 
-    def _evict(self, ctx: Context, agent: AgentEntry, drain: Drain) -> None:
-        """Kill the tasks that no framework moves, and shut down their executors afterwards."""
+    def _evict(self, ctx: Context, agent: AgentEntry, drain: Drain) -> bool:
+        """Kill the tasks that no framework moves, and shut down their executors afterwards. Returns False if some
+        kills must wait for a later pass."""
         live = [task for task in agent.tasks if task.state not in TERMINAL]
         doomed = (task for task in live if drain.force or not self._handles_drains(task.framework_id))
-        for task in islice(
-            (one for one in doomed if self.kills.would_hasten(one, drain.max_grace_ms)), self._kills_left
-        ):
+        due = (one for one in doomed if self.kills.would_hasten(one, drain.max_grace_ms))
+        for task in islice(due, self._kills_left):
             self._kills_left -= 1
             if (task.framework_id, task.task_id) not in agent.kills:
                 task.killed_by = DRAIN
@@ -99,6 +99,7 @@ class Drains:
             for executor_id in executors if drain.force or not self._handles_drains(framework_id) else ():
                 if (framework_id, executor_id) not in busy:
                     ctx.send(agent.address, ShutdownExecutor(self.term.number, framework_id, executor_id))
+        return next(due, None) is None
 
     def _end_late_teams(self, ctx: Context, agent: AgentEntry, drain: Drain, since_us: int) -> Container[FrameworkId]:
         """Once a forced drain's grace period is over, kill at once what teams still run, whatever delays they have

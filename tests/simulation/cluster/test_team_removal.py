@@ -17,6 +17,7 @@ from mesos_actor.actors.master_parts.proposals import MAX_REQUESTS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import KillByOperator, Query
 from mesos_actor.protocol.messages.containers import STDIN, ReadFile, WriteFile
@@ -347,3 +348,24 @@ def test_a_former_member_exchanges_no_messages_with_her_executor() -> None:
     talk(b"after")
 
     assert heard == owner.received == [b"before"]
+
+
+def test_a_forced_drain_gives_the_last_of_many_tasks_its_whole_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(drains, "MAX_KILLS_PER_PASS", 1)
+    monkeypatch.setattr(drains, "REPORT_MS", 1_000)
+    sim, asked_s, ended_s = among_teams(1), dict[str, float](), list[float]()
+
+    class Slow(Stubborn):
+        def on_kill(self, task_id: TaskId, grace_s: float) -> None:
+            asked_s.setdefault(task_id, sim.now_s)
+
+    sim.add_executor("w", Slow)
+    owner = Owner([replace(KEPT, task_id=TaskId(f"t{number}")) for number in range(6)])
+    owner.roles = ("lab",)
+    sim.spawn(owner, principal="eve")
+    sim.run(2)
+    sim.world.listen(ShutdownExecutor, lambda _host, _message: ended_s.append(sim.now_s))
+    drain(sim, force=True, max_grace_ms=3_000)
+    sim.run(10)
+
+    assert len(asked_s) == 6 and 3 <= ended_s[0] - max(asked_s.values()) < 5

@@ -11,14 +11,25 @@ import contextlib
 import errno
 import fcntl
 import os
+import resource
 
 PIPE_BYTES = 256 << 10
 """The requested pipe capacity. It stays at 64 KiB if the kernel refuses (fs.pipe-user-pages-soft)."""
 SPARE_SHARE = 2
-"""Pipes leave one in this many descriptors free."""
+"""Pipes leave one in this many descriptors below the soft limit free."""
 
 ENDED_WITH_LAUNCHER = "the launcher that held its standard input has died, so that ended there"
 NO_INPUT = "it was launched without a standard input that can be written to"
+
+
+def _copy_above(descriptor: int, soft: int, hard: int) -> int:
+    """Return a copy of `descriptor` between the two limits on open files. The soft limit is raised only meanwhile,
+    because tasks inherit it. Raises OSError if there is no room."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    try:
+        return fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, soft)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 class InputPipe:
@@ -29,10 +40,16 @@ class InputPipe:
     def __init__(self) -> None:
         """Raises OSError, also if too few descriptors would be left for the launcher's other work."""
         self.reader, self._writer = os.pipe2(os.O_CLOEXEC)
-        if self._writer > (limit := os.sysconf("SC_OPEN_MAX")) - limit // SPARE_SHARE:
-            os.close(self.reader)
-            os.close(self._writer)
-            raise OSError(errno.EMFILE, f"the launcher may open {limit} files; raise the agent's `ulimit -n`")
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if (low := self._writer) > soft - soft // SPARE_SHARE:
+            try:
+                self._writer = _copy_above(low, soft, hard)
+            except (OSError, ValueError):  # ValueError: the hard limit is above fs.nr_open
+                os.close(self.reader)
+                text = f"the launcher may open {hard} files; raise the agent's hard `ulimit -n`"
+                raise OSError(errno.EMFILE, text) from None
+            finally:
+                os.close(low)
         os.set_blocking(self._writer, False)
         with contextlib.suppress(OSError):
             fcntl.fcntl(self._writer, fcntl.F_SETPIPE_SZ, PIPE_BYTES)

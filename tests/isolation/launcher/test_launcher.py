@@ -264,6 +264,20 @@ def test_inputs_leave_descriptors_for_other_launches(host: Host, tmp_path: Path)
     assert link.hear_kind("exited")["code"] == 0
 
 
+def test_inputs_are_not_limited_by_the_soft_limit_that_tasks_get(host: Host, tmp_path: Path) -> None:
+    launcher = host.start()
+    link = host.link()
+    link.greet()
+    resource.prlimit(launcher.pid, resource.RLIMIT_NOFILE, (40, 400))
+    for n in range(40):
+        argv = ["sh", "-c", "read more; exit $(($(ulimit -Sn) + more))"]
+        link.say(k="launch", id=f"a.{n}", argv=argv, env={}, cwd=str(tmp_path), input=True)
+
+    assert {link.hear()["k"] for _ in range(40)} == {"started"}
+    link.say(k="input", id="a.39", operation="o", offset=0, data=b"2\n", end=True)
+    assert link.hear_kind("exited")["code"] == 42
+
+
 def test_it_ends_when_idle_and_keeps_what_was_not_taken_over(host: Host, tmp_path: Path) -> None:
     first = host.start(idle_s=0.05)
     link = host.link()

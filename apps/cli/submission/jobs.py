@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import json
 import time
 from collections.abc import Mapping, Sequence
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from mesos_actor.apps.cli.foreign_output import enforced_table
 from mesos_actor.apps.cli.output import note
 from mesos_actor.apps.cli.submission.away import away_text
 from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable
@@ -28,8 +28,9 @@ if TYPE_CHECKING:
 POLL_INTERVAL_S = 0.05
 START_TIMEOUT_S = 30.0
 """How long a command waits for a scheduler that the cluster is starting."""
-SLOW_S = 0.25
-"""A scheduler that takes longer to describe its job is slow."""
+RETRY_INTERVAL_S = 0.2
+ASK_INTERVAL_S = 0.001
+"""The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
 
 class Connection(NamedTuple):
@@ -127,56 +128,59 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
     with activity(f"waiting for the scheduler of {framework_id}"):
         while True:
             try:
-                data = client.order(*cluster, message).data
+                return _answer(framework_id, client.order(*cluster, message).data)
             except Unavailable as error:
-                rows = cluster.frameworks(framework_id=framework_id)
-                if not rows or "job" not in rows[0] or rows[0]["state"] == "removed":
-                    raise
-                if time.monotonic() > deadline_s:
-                    raise Unavailable(away_text(rows[0]) or str(error)) from None
-                time.sleep(4 * POLL_INTERVAL_S)
-                continue
-            try:
-                return msgspec.json.decode(data, type=dict[str, Any])
-            except (ValueError, RecursionError):
-                text = f"{framework_id} did not answer with a JSON object; it is no built-in scheduler"
-                raise InvalidInput(text) from None
+                _check_may_retry(error, cluster.frameworks(framework_id=framework_id), deadline_s)
+                time.sleep(RETRY_INTERVAL_S)
+
+
+def _answer(framework_id: str, data: bytes) -> Row:
+    try:
+        return msgspec.json.decode(data, type=dict[str, Any])
+    except (ValueError, RecursionError):
+        raise InvalidInput(f"{framework_id} did not answer with a JSON object; it is no built-in scheduler") from None
+
+
+def _check_may_retry(error: Unavailable, rows: Sequence[Row], deadline_s: float) -> None:
+    """Raise Unavailable unless the cluster restarts the scheduler of the framework in `rows`, and there is time."""
+    if not rows or "job" not in rows[0] or rows[0]["state"] == "removed":
+        raise error
+    if time.monotonic() > deadline_s:
+        raise Unavailable(away_text(rows[0]) or str(error)) from None
 
 
 def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> list[Row]:
     """Return each scheduler's answer to `show`, or else a row whose `away` says why there is none.
 
-    With an access table and several owners, the slow schedulers of each are waited for about one timeout in all.
-    Raises Unavailable if no master then says whether there is a table.
+    No question waits for another's answer. With an access table and several owners, a scheduler that is being restarted
+    is waited for only one timeout. Raises Unavailable if no master says whether there is a table.
     """
-    late_s = dict.fromkeys((framework["principal"] for framework in frameworks), 0.0)
-    is_enforced = functools.cache(lambda: _has_access_table(cluster))
-    rows: list[Row] = []
-    for framework in frameworks:
-        owner, started_s = framework["principal"], time.monotonic()
-        is_skipped = len(late_s) > 1 and late_s[owner] >= cluster.timeout_s and is_enforced()
-        rows.append(_describe(cluster, framework, is_skipped))
-        if (taken_s := time.monotonic() - started_s) > SLOW_S:
-            late_s[owner] += taken_s
-    return rows
+
+    async def ask_all(opened: client.Client) -> list[Row]:
+        is_shared = len({one["principal"] for one in frameworks}) > 1 and await enforced_table(opened) is not None
+        patience_s = cluster.timeout_s if is_shared else START_TIMEOUT_S
+        asked: list[asyncio.Task[Row]] = []
+        for framework in frameworks:
+            asked.append(asyncio.create_task(_describe(opened, framework, time.monotonic() + patience_s)))
+            await asyncio.sleep(ASK_INTERVAL_S)
+        return await asyncio.gather(*asked)
+
+    with activity("waiting for the schedulers"):
+        return client.blocking(*cluster, ask_all) if frameworks else []
 
 
-def _has_access_table(cluster: Connection) -> bool:
-    try:
-        return any(row["enforced"] for row in client.query(*cluster, "access", {}))
-    except InvalidInput:  # masters of release 0.1.0 do not know the query
-        return False
-
-
-def _describe(cluster: Connection, framework: Mapping[str, Any], is_skipped: bool) -> Row:
-    known = {field: framework[field] for field in ("name", "framework_id", "state")}
+async def _describe(opened: client.Client, framework: Mapping[str, Any], deadline_s: float) -> Row:
+    known, name = {field: framework[field] for field in ("name", "framework_id", "state")}, framework["framework_id"]
     if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):
         return known | {"away": away_text(framework)}
-    if is_skipped:
-        why = f"other schedulers of '{framework['principal']}' were slow; raise --timeout"
-        return known | {"away": f"{framework['name']}: was not asked, because {why}"}
+    message = Instruct(client.new_id(), name, json.dumps({"do": "show"}).encode())
     try:
-        return instruct(cluster, framework["framework_id"], {"do": "show"})
+        while True:
+            try:
+                return _answer(name, (await opened.order(message)).data)
+            except Unavailable as error:
+                _check_may_retry(error, await opened.query("frameworks", {"framework_id": name}), deadline_s)
+                await asyncio.sleep(RETRY_INTERVAL_S)
     except (InvalidInput, Unavailable) as error:  # another principal's job, or one that has just ended
         return known | {"away": f"{framework['name']}: {error}"}
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -14,13 +16,29 @@ from mesos_actor.apps.cli.operate import SERVICES, held_up
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.submission import jobs
 from mesos_actor.protocol.errors import Unavailable
-from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.runtime import client
 
 
 def row(**given: Any) -> dict[str, Any]:
     return {"name": "web", "framework_id": "c-0000", "state": "active", "principal": "ann", "copies": [], **given}
+
+
+def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float = 0, is_enforced: bool = True) -> None:
+    """Every scheduler answers `data` after `delay_s`, except the framework `away`, which is being restarted."""
+
+    class Cluster:
+        async def order(self, message: Instruct) -> OperationResult:
+            await asyncio.sleep(delay_s)
+            if message.framework_id == "away":
+                raise Unavailable("it is not connected")
+            return OperationResult(message.operation_id, True, data=data)
+
+        async def query(self, what: str, match: object = None) -> list[dict[str, Any]]:
+            return [{"enforced": is_enforced} if what == "access" else row(job={"complete": True, "problem": ""})]
+
+    monkeypatch.setattr(client, "blocking", lambda *given: asyncio.run(given[-1](Cluster())))
 
 
 def test_services_show_how_often_their_copies_have_failed(capsys: pytest.CaptureFixture[str]) -> None:
@@ -104,7 +122,7 @@ def test_a_service_whose_last_copies_end_is_shown_to_be_removed(
 ) -> None:
     shown = json.dumps(updating(behind=0) | {"removing": True}).encode()
     monkeypatch.setattr(client, "query", lambda *_: [row(labels={"mesos-actor/kind": "service"}, roles=["*"])])
-    monkeypatch.setattr(client, "order", lambda *_: OperationResult(OperationId("o"), True, data=shown))
+    use_schedulers(monkeypatch, shown)
 
     with pytest.raises(SystemExit):
         app.run(["service", "list"])
@@ -117,7 +135,7 @@ def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], answer: bytes
 ) -> None:
     monkeypatch.setattr(client, "query", lambda *_: [row(labels={"mesos-actor/kind": "service"}, roles=["*"])])
-    monkeypatch.setattr(client, "order", lambda *_: OperationResult(OperationId("o"), True, data=answer))
+    use_schedulers(monkeypatch, answer)
 
     with pytest.raises(SystemExit) as ended:
         app.run(["service", "list"])
@@ -126,21 +144,29 @@ def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
     assert not ended.value.code and "?/?" in said.out and "scheduler" in said.err
 
 
+def test_slow_schedulers_are_all_listed_and_are_waited_for_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_schedulers(monkeypatch, b"{}", delay_s=0.3)
+    found = [row(principal=f"key{number % 20}") for number in range(40)]
+
+    began_s = time.monotonic()
+    assert jobs.describe(jobs.Connection("", "", True, timeout_s=0.3), found) == [{}] * 40
+    assert time.monotonic() - began_s < 6  # one after another: 12 s
+
+
 @pytest.mark.parametrize(
-    ("owners", "is_enforced", "asked"),
-    [("eve eve ann", True, "0 2"), ("eve eve eve", True, "0 1 2"), ("eve eve ann", False, "0 1 2")],
+    ("other", "is_enforced", "waits"), [("eve", True, False), ("ann", True, True), ("eve", False, True)]
 )
-def test_the_slow_schedulers_of_one_owner_delay_a_list_of_several_owners_jobs_once(
-    monkeypatch: pytest.MonkeyPatch, owners: str, is_enforced: bool, asked: str
+def test_a_restarting_scheduler_is_waited_for_longer_unless_teams_share_the_list(
+    monkeypatch: pytest.MonkeyPatch, other: str, is_enforced: bool, waits: bool
 ) -> None:
-    monkeypatch.setattr(client, "query", lambda *_: [{"enforced": is_enforced}])
-    monkeypatch.setattr(jobs, "SLOW_S", 0)
-    monkeypatch.setattr(jobs, "instruct", lambda _cluster, framework_id, _what: {"asked": framework_id})
-    found = [row(principal=owner, framework_id=str(at)) for at, owner in enumerate(owners.split())]
+    use_schedulers(monkeypatch, b"{}", is_enforced=is_enforced)
+    monkeypatch.setattr(jobs, "START_TIMEOUT_S", 0.1 if waits else 20)
+    monkeypatch.setattr(jobs, "RETRY_INTERVAL_S", 0.01)
 
-    rows = jobs.describe(jobs.Connection("", "", True, timeout_s=1e-9), found)
-
-    assert [one["asked"] for one in rows if "away" not in one] == asked.split()
+    began_s = time.monotonic()
+    rows = jobs.describe(jobs.Connection("", "", True, 1e-9), [row(principal=other, framework_id="away"), row()])
+    assert ["away" in one for one in rows] == [True, False]
+    assert (0.1 if waits else 0) < time.monotonic() - began_s < 20
 
 
 @pytest.mark.parametrize("instances", [0, 1])

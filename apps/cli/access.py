@@ -13,7 +13,7 @@ from mesos_actor.apps.cli.events import Since, Until, local_time, period_us
 from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
 from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
 from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.protocol.access import AGENT_USER, RIGHTS, Access
+from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.validation.access import changed_table
@@ -93,6 +93,17 @@ def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
         note(f"warning: {', '.join(sorted(names)[:MAX_HOSTS])}{more}: {UNENFORCED.get(name, name)}")
 
 
+def _warn_of_shared_roles(table: AccessTable) -> None:
+    """Name the roles that several teams use and that count for none. Sharing one can be intended, so it is allowed."""
+    access = Access(table)
+    used = {role.partition("/")[0] for name in access.first_roles for role in access.grant(name).roles}
+    for role in sorted(used - {*access.role_owners, DEFAULT_ROLE}):
+        note(
+            f"warning: several teams have the role {role}, so its reservations and guarantee count for no team's "
+            "default limit; let them share only *"
+        )
+
+
 def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run: bool) -> None:
     """Validate and send the change, print the new table, and warn of the frameworks that lose their roles."""
     from mesos_actor.runtime.client import order, query
@@ -108,6 +119,7 @@ def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run
     for row in frameworks:
         if problem := access.roles_error(row["principal"], row["roles"]):
             note(f"{row['name']} ({row['framework_id']}) keeps its tasks but can start none: {problem}")
+    _warn_of_shared_roles(after)
     _warn_of_agents(cluster, after)
 
 
@@ -180,6 +192,7 @@ def show(
         print(json.dumps({"enforced": table.enforced, "rules": [msgspec.structs.asdict(one) for one in table.rules]}))
     else:
         _print(table)
+        _warn_of_shared_roles(table)
         _warn_of_agents(cluster, table)
 
 

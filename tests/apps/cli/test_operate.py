@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli import app, operate
+from mesos_actor.apps.cli import access, app, operate
 from mesos_actor.apps.cli.operate import SERVICES, held_up
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.submission import jobs
@@ -178,3 +178,15 @@ def test_restart_of_a_service_without_copies_says_how_to_start_them(
     operate.restart("web")
 
     assert ("service scale web N" in capsys.readouterr().err) == (instances == 0)
+
+
+@pytest.mark.parametrize(("roles", "warnings"), [("web pool/b", 1), ("web *", 0), ("ads pool", 0), ("ci ads", 0)])
+def test_access_warns_of_a_role_that_teams_share_and_that_counts_for_none(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], roles: str, warnings: int
+) -> None:
+    table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads", "pool/a", "*"]}]}
+    monkeypatch.setattr(client, "query", lambda *given: [table] if "access" in given else [])
+
+    access.set_rule("bob", roles=roles, dry_run=True)
+
+    assert capsys.readouterr().err.count("warning: several teams have the role") == warnings

@@ -10,6 +10,7 @@ A part is sent when it has changed. Equal views are built and encoded once for a
 
 from __future__ import annotations
 
+import hashlib
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -62,7 +63,6 @@ HEADERS = (
     ("Referrer-Policy", "no-referrer"),
     ("X-Content-Type-Options", "nosniff"),
 )
-_TOO_LARGE = {"view": b'{"failure":"The open pages of your team are too large together. Close some."}'}
 _STREAM = (("Content-Type", "text/event-stream"), ("X-Accel-Buffering", "no"), *HEADERS)
 
 ViewKey = tuple[str, tuple[tuple[str, str], ...]]
@@ -76,16 +76,29 @@ class _Stream:
     cursor: str
     """The state of the tiles that the browser has."""
     once: bool
-    sent: dict[str, int] = field(default_factory=dict)
-    """The hash of each part that the browser has. The parts themselves could take gigabytes."""
+    sent: dict[str, bytes] = field(default_factory=dict)
+    """The digest of each part that the browser has. The parts themselves could take gigabytes."""
     output: OutputReader | None = None
+
+
+class _Part:
+    """Encoded JSON and its digest, which is computed once for all streams."""
+
+    __slots__ = ("data", "digest")
+
+    def __init__(self, value: object) -> None:
+        self.data = msgspec.json.encode(value)
+        self.digest = hashlib.blake2b(self.data, digest_size=16).digest()
+
+
+_TOO_LARGE = {"view": _Part({"failure": "The open pages of your team are too large together. Close some."})}
 
 
 @dataclass(slots=True)
 class _Built:
     """A view's encoded parts, and when they are out of date."""
 
-    parts: dict[str, bytes] = field(default_factory=dict)
+    parts: dict[str, _Part] = field(default_factory=dict)
     due_us: int = 0
     task_number: int = -1
     """In the view of a task: its number in the mirror."""
@@ -94,7 +107,7 @@ class _Built:
 
     @property
     def size_bytes(self) -> int:
-        return sum(map(len, self.parts.values()))
+        return sum(len(part.data) for part in self.parts.values())
 
 
 def event(name: str, data: bytes) -> bytes:
@@ -281,7 +294,7 @@ class Page:
         state = self._feed.mirror.state
         scene = Scene(self._sight(payer), self._tiles, self._usage, self.polls, ctx.now_us)
         parts = _view(ctx, scene, payer.query) if is_view else summary(scene)
-        built.parts = {name: msgspec.json.encode(part) for name, part in parts.items()}
+        built.parts = {name: _Part(part) for name, part in parts.items()}
         built.task_number = (parts.get("view", {}).get("task") or {}).get("number", -1)
         pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
         # Until the leader has answered the poll, cheap views are built again at once.
@@ -307,7 +320,7 @@ class Page:
         built = self._built[self._keys(stream)[1]]
         if built.parts and self._pay_for_sending(ctx, stream, built.size_bytes):
             del self.streams[exchange]
-            body = msgspec.json.encode({name: msgspec.Raw(data) for name, data in built.parts.items()})
+            body = msgspec.json.encode({name: msgspec.Raw(part.data) for name, part in built.parts.items()})
             ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", JSON), *HEADERS), body))
 
     def _news(self, ctx: Context, exchange: int, stream: _Stream, hosts: dict[tuple[str, str], bytes]) -> list[bytes]:
@@ -322,12 +335,12 @@ class Page:
             if (sight.key, stream.cursor) in hosts:
                 chunks.append(hosts[sight.key, stream.cursor])
                 stream.cursor = cursor
-        rights = {"rights": msgspec.json.encode(self._actions.rights(stream.principal))}
+        rights = {"rights": _Part(self._actions.rights(stream.principal))}
         for parts in (rights, *(self._built[key].parts for key in self._keys(stream))):
-            for name, data in parts.items():
-                if stream.sent.get(name) != hash(data) and self._pay_for_sending(ctx, stream, len(data)):
-                    stream.sent[name] = hash(data)
-                    chunks.append(event(name, data))
+            for name, part in parts.items():
+                if stream.sent.get(name) != part.digest and self._pay_for_sending(ctx, stream, len(part.data)):
+                    stream.sent[name] = part.digest
+                    chunks.append(event(name, part.data))
         task = sight.state.tasks.get(self._built[self._keys(stream)[1]].task_number)
         # A new leader numbers the tasks anew, so the number of the last view can be another task's.
         if task is not None and (task.framework_id, task.task_id) == (stream.query["id"], stream.query["task"]):

@@ -7,22 +7,20 @@ from __future__ import annotations
 
 from collections import Counter, deque
 
-import msgspec
-
 from mesos_actor.actors.master_parts.reconciliation import MAX_QUESTIONS
+from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Accept, Decline, Reconcile
+from mesos_actor.protocol.messages.scheduler import Accept, Reconcile
 from mesos_actor.protocol.messages.values import Launch
 
 MAX_WAITING = 10_000
 """Messages of one framework that may wait; one more is refused as `full`."""
 MAX_LONG = 4
 """Limit on large accepts in progress per framework: each may have the maximum message size."""
-MAX_PRINCIPAL_BYTES = 40 << 20
-"""Limit on the memory of the waiting messages of all frameworks of a team. One message may exceed it."""
-OBJECT_BYTES, OBJECTS_PER_TASK = 100, 7
-"""For the estimate of that memory."""
+MAX_PRINCIPAL_BYTES = 64 << 20
+"""Limit on the estimated memory of the waiting messages of all frameworks of a team: about 45,000 small command tasks.
+One message may exceed it."""
 
 
 class Begun(Launch, frozen=True):
@@ -95,7 +93,7 @@ class Postponed:
         elif self._is_full(queue) or questions > MAX_QUESTIONS:
             return False
         else:
-            cost_bytes = _cost_bytes(message)
+            cost_bytes = decoded_bytes(message)
             queue.messages.append((message, cost_bytes))
         queue.questions = questions
         self._costs_bytes[queue.team] += cost_bytes
@@ -137,13 +135,3 @@ class Postponed:
 
 def _questions(message: Message) -> int:
     return len(message.tasks) if isinstance(message, Reconcile) else 0
-
-
-def _cost_bytes(message: Message) -> int:
-    """The approximate memory of a decoded message."""
-    objects = 1 + _questions(message)
-    if isinstance(message, Accept | Decline):
-        objects += len(message.offer_ids)
-    if isinstance(message, Accept):
-        objects += OBJECTS_PER_TASK * sum(len(launch.tasks) + bool(launch.preceded_by) for launch in message.operations)
-    return len(msgspec.msgpack.encode(message)) + OBJECT_BYTES * objects

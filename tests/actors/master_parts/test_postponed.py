@@ -8,16 +8,17 @@ from mesos_actor.actors.master_parts.postponed import Postponed
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OfferId, Principal, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import Accept, Decline, Reconcile
-from mesos_actor.protocol.messages.values import Launch, Task
+from mesos_actor.protocol.messages.values import Command, Launch, Task
 from mesos_actor.protocol.resources.bundle import Resources
 
 ANN, BOB = Principal("ann"), Principal("bob")
 F, T = FrameworkId("f"), TaskId("t")
 LARGE = {
-    "many tasks": Accept(F, (), (Launch((Task(T, Resources()),) * 10_000),)),
-    "long tasks": Accept(F, (), (Launch((Task(T, Resources(), data=bytes(10_000)),) * 1_000),)),
-    "offers": Decline(F, (OfferId("o"),) * 100_000),
-    "questions": Reconcile(F, ((T, AgentId("")),) * 100_000),
+    "many tasks": Accept(F, (), (Launch((Task(T, Resources()),) * 40_000),)),
+    "long tasks": Accept(F, (), (Launch((Task(T, Resources(), data=bytes(15_000)),) * 1_000),)),
+    "short arguments": Accept(F, (), (Launch((Task(T, Resources(), Command(("ab",) * 1_000)),) * 200),)),
+    "offers": Decline(F, (OfferId("o"),) * 200_000),
+    "questions": Reconcile(F, ((T, AgentId("")),) * 60_000),
 }
 
 

@@ -25,7 +25,7 @@ from mesos_actor.actors.master_parts.tables.offer_table import Outstanding, offe
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.reservations.master_operations import ResourceOperations
 from mesos_actor.actors.reservations.rules import shared_volumes_error
-from mesos_actor.actors.sharing.team_bounds import ports_error
+from mesos_actor.actors.sharing.team_bounds import TeamPorts
 from mesos_actor.protocol.access import command_of
 from mesos_actor.protocol.ids import AgentId, ExecutorId, Role
 from mesos_actor.protocol.messages.agents import RunTasks
@@ -68,13 +68,14 @@ _VOIDED = {
 class _Grant:
     """The offers that an accept uses, no longer outstanding: their agent, their role, and what is left of them."""
 
-    __slots__ = ("agent", "is_full", "offered", "origin", "repeated_bytes", "rest", "role")
+    __slots__ = ("agent", "is_full", "offered", "origin", "ports", "repeated_bytes", "rest", "role")
 
     def __init__(self, agent: AgentEntry, role: Role, rest: Resources) -> None:
         self.agent = agent
         self.role = role
         self.offered = self.rest = rest
         self.origin: LaunchOrigin | None = None
+        self.ports: TeamPorts | None = None
         self.is_full = False
         self.repeated_bytes = 0
 
@@ -273,6 +274,8 @@ class Launches:
         if ending and (late := [task for task in tasks if task.executor_id in ending]):
             void = _Void(grant.agent.agent_id, Reason.EXECUTOR_TERMINATED, "The task's executor is being preempted")
             rest = [task for task in tasks if task.executor_id not in ending]
+            if rest and rest[0].group:  # without the late tasks it would pass for a group that was validated
+                group_problem = group_problem or MIXED
             refused = self._launch_within_limit(ctx, framework, grant, rest, group_problem)[0] if rest else 0
             return refused + self._drop(ctx, framework, void, late)[0], void.text
         room = self.limits.task_room(framework.info.principal)
@@ -312,13 +315,17 @@ class Launches:
         run: Remainder | None = None  # stands for `rest` while the tasks are as large as the first
         first: tuple[Task, TaskEntry] | None = None  # the task behind which the next one can be queued
         first_problem, is_enforced = "", self.cluster.access.enforced
+        denial, is_judged = None, False  # a group is judged once, whole
         for task in tasks:
             valid = started[-1] if started else None
             first = first if task.queued else None
             if task.queued and first is None:  # the task before it was refused, or there is none
                 task = replace(task, queued=False)
             problem = group_problem or self._task_error(framework, grant, task, tasks[0].group, valid)
-            denied = problem is None and is_enforced and self._denial(framework, grant, task, tasks)
+            if problem is None and is_enforced and not is_judged:
+                denial = self._denial(framework, grant, tasks if task.group else [task], executors)
+                is_judged = bool(task.group)
+            denied = problem is None and denial
             command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
             if problem is None and not denied and (task.group or (command is not None and command.secrets)):
                 problem = self._secrets_error(grant, tasks if task.group else [task], secrets)
@@ -331,6 +338,8 @@ class Launches:
                 run = Remainder(rest, task.resources) if valid is None and len(tasks) > FEW_TASKS else None
             if problem is None:
                 started.append(task)
+                if grant.ports is not None:
+                    grant.ports.take(task, executors)
                 if rehearsed is None:
                     entry = self._start(ctx, framework, grant, task, first and first[1])
                     first = first or (task, entry)
@@ -382,11 +391,13 @@ class Launches:
         if self.cluster.access.team_count > 1:
             grant.repeated_bytes += len(msgpack.encode((info, secrets)))
 
-    def _denial(self, framework: FrameworkEntry, grant: _Grant, task: Task, tasks: Sequence[Task]) -> str | None:
-        """Why the framework's owner may not launch the task, or another task of its group."""
-        group = tasks if task.group else [task]
-        errors = (self.cluster.access.launch_error(framework.info, grant.role, one) for one in group)
-        return next(filter(None, errors), None) or ports_error(self.cluster, framework, grant.agent, grant.role, group)
+    def _denial(
+        self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], running: dict[ExecutorId, ExecutorInfo]
+    ) -> str | None:
+        """Why the framework's owner may not launch `tasks`, which are one task or one group."""
+        errors = (self.cluster.access.launch_error(framework.info, grant.role, one) for one in tasks)
+        ports = grant.ports = grant.ports or TeamPorts(self.cluster, framework, grant.agent, grant.role)
+        return next(filter(None, errors), None) or ports.error(tasks, running)
 
     def _secrets_error(self, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]) -> str | None:
         """Add the tasks' secrets to `found`. Returns why that is impossible, or None."""

@@ -5,14 +5,14 @@ They apply while the access table is enforced. A request within the allowance of
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 import msgspec
 
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
 from mesos_actor.actors.sharing.principal_limits import frameworks_of_team
-from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.ids import ExecutorId, Principal, Role
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Task
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.resources import ranges
@@ -70,33 +70,50 @@ def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: 
     return None
 
 
-def ports_error(
-    cluster: ClusterState, framework: FrameworkEntry, agent: AgentEntry, role: Role, tasks: Sequence[Task]
-) -> str | None:
-    """Why the team may not take the ports of `tasks`, which are one task or one group, or None. Among several teams,
-    each gets the default limit's share of the agent's unreserved ports, rounded up."""
-    if tasks[0].queued:
-        return None  # it takes over ports that are counted
-    access, running = cluster.access, agent.executors.get(framework.framework_id, {})
-    new = {task.executor.executor_id: task.executor.resources for task in tasks if task.executor is not None}
-    wanted = _ports((*(task.resources for task in tasks), *(one for name, one in new.items() if name not in running)))
-    if not wanted or access.team_count < 2 or not (team := access.team_of(framework.info.principal, role)):
-        return None
-    started = {framework.tasks.get(task.task_id) for task in tasks}  # earlier tasks of the group
-    holders = [
-        (task.framework_id, task.role, task.resources) for task in agent.tasks if task.held and task not in started
-    ]
-    for name, executors in agent.executors.items():
-        holders += ((name, one.role, one.info.resources) for one in executors.values() if one.held)
-    owners = ((cluster.frameworks.get(name), of_role, held) for name, of_role, held in holders)
-    taken = _ports(held for one, of_role, held in owners if one and access.team_of(one.info.principal, of_role) == team)
-    most = -(-_ports((agent.total,)) * cluster.settings.default_limit_permille // 1_000)
-    if taken + wanted <= most:
-        return None
-    return (
-        f"request of 'ports' is {wanted}, and your team has {taken} of the {most} that it may have on "
-        f"{agent.info.hostname}; request fewer, or have ports reserved"
-    )
+class TeamPorts:
+    """The unreserved ports of a team on one agent, during one turn's launches. Among several teams, each gets the
+    default limit's share of them, rounded up. The agent's tasks are counted at most once."""
+
+    def __init__(self, cluster: ClusterState, framework: FrameworkEntry, agent: AgentEntry, role: Role) -> None:
+        self._cluster = cluster
+        self._agent = agent
+        self._team = cluster.access.team_of(framework.info.principal, role) if cluster.access.team_count > 1 else ""
+        self._taken: int | None = None
+
+    def error(self, tasks: Sequence[Task], running: Container[ExecutorId]) -> str | None:
+        """Why the team may not take the ports of `tasks`, which are one task or one group, or None. `running` are
+        their framework's executors."""
+        if not self._team or not (wanted := sum(_new_ports(task, running) for task in tasks)):
+            return None
+        taken = self._taken = self._count() if self._taken is None else self._taken
+        most = -(-_ports((self._agent.total,)) * self._cluster.settings.default_limit_permille // 1_000)
+        if taken + wanted <= most:
+            return None
+        return (
+            f"request of 'ports' is {wanted}, and your team has {taken} of the {most} that it may have on "
+            f"{self._agent.info.hostname}; request fewer, or have ports reserved"
+        )
+
+    def take(self, task: Task, running: Container[ExecutorId]) -> None:
+        """Count a task that is launched."""
+        if self._taken is not None:
+            self._taken += _new_ports(task, running)
+
+    def _count(self) -> int:
+        team_of, frameworks = self._cluster.access.team_of, self._cluster.frameworks
+        holders = [(task.framework_id, task.role, task.resources) for task in self._agent.tasks if task.held]
+        for name, executors in self._agent.executors.items():
+            holders += ((name, one.role, one.info.resources) for one in executors.values() if one.held)
+        owners = ((frameworks.get(name), role, held) for name, role, held in holders)
+        return _ports(held for one, role, held in owners if one and team_of(one.info.principal, role) == self._team)
+
+
+def _new_ports(task: Task, running: Container[ExecutorId]) -> int:
+    if task.queued:
+        return 0  # it takes over ports that are counted
+    if task.executor is None or task.executor.executor_id in running:
+        return _ports((task.resources,))
+    return _ports((task.resources, task.executor.resources))
 
 
 def _ports(bundles: Iterable[Resources]) -> int:

@@ -20,6 +20,7 @@ from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts import launches, operators, term_metrics
 from mesos_actor.actors.sharing import relay_budget, team_bounds
+from mesos_actor.actors.sharing.team_bounds import TeamPorts
 from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
@@ -102,6 +103,30 @@ def test_a_team_leaves_a_quarter_of_the_ports_of_each_host() -> None:
 
     assert any("your team has 6 of the 6" in one.message for taker in takers for one in taker.statuses)
     assert outcome(sim, submit(sim, 1, 0.1, "ads", by="ann", ports=2), 1) == "finished"
+
+
+@pytest.mark.parametrize("group", ["", "g"])
+def test_a_launch_counts_the_agents_ports_once_and_judges_each_task_once(group: str) -> None:
+    class Taker(Framework):
+        roles = ("lab",)
+
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            shapes = (Resources.parse(f"cpus:0.1;mem:32;ports:[{port}-{port}]") for port in range(1, 9))
+            tasks = [replace(command_task(f"t{n}", ["true"], one), group=group) for n, one in enumerate(shapes)]
+            self.suppress()
+            self.accept(offers[0], tasks, refuse_s=99)
+
+    sim = among_teams(0)
+    sim.add_agent("cpus:4;mem:1024;ports:[1-8]")
+    with (
+        patch.object(TeamPorts, "_count", autospec=True, side_effect=TeamPorts._count) as count,
+        patch.object(sim.leader.cluster.access, "launch_error", wraps=sim.leader.cluster.access.launch_error) as judge,
+    ):
+        taker = sim.add_framework(Taker, principal="eve")
+        sim.run(1)
+
+    assert (count.call_count, judge.call_count) == (1, 8)
+    assert sum(one.state is TaskState.ERROR for one in taker.statuses) == (8 if group else 2)
 
 
 def test_the_roles_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -292,8 +317,18 @@ def test_a_removed_frameworks_task_lingers_only_briefly_and_in_nobodys_way(
     assert len(sim.agents[0].running()) == 1 + lingers
 
 
-def test_an_executor_that_is_being_preempted_gets_no_task_that_would_start_it_again() -> None:
+@pytest.mark.parametrize("members", [0, 2], ids=["alone", "before the tasks of an invalid group"])
+def test_an_executor_that_is_being_preempted_gets_no_task_that_would_start_it_again(members: int) -> None:
+    group = [replace(command_task(f"g{n}", ["true"], Resources.of(cpus="0.1", mem=32)), group="g") for n in range(2)]
+    group = [group[0], replace(group[1], command=None)][:members]
     executor = replace(worker("e"), resources=Resources.of(cpus=2, mem=32), shutdown_grace_ms=60_000)
+
+    send = Context.send
+
+    def with_group(ctx: Context, to: Address, message: Message) -> None:
+        if isinstance(message, Accept):  # a Framework would give the group a launch of its own
+            message = replace(message, operations=(Launch((*message.operations[0].tasks, *group)),))
+        send(ctx, to, message)
 
     class Reviver(Framework):
         """Has a small reservation, so it gets offers on the claimed agent."""
@@ -309,7 +344,9 @@ def test_an_executor_that_is_being_preempted_gets_no_task_that_would_start_it_ag
 
         def on_timer(self, name: str) -> None:
             assert self.offer is not None
-            self.accept(self.offer, [executor_task("late", executor, self.offer.resources.reserved("lab"))])
+            late = executor_task("late", executor, self.offer.resources.reserved("lab"))
+            with patch.object(Context, "send", autospec=True, side_effect=with_group):
+                self.accept(self.offer, [late])
 
     sim = cluster(agents=1, resources="cpus:3;mem:1024;cpus(lab):0.1;mem(lab):32")
     set_teams(sim)

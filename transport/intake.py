@@ -27,6 +27,9 @@ PORTION, TRUSTED_PORTION = 8, 64
 """Messages delivered per account and round: for a client (fewer while handling is slow), and for a holder of the
 cluster's key."""
 
+LONG_PARCEL_BYTES = 2 << 20
+"""A client's longer parcel is delivered one message at a time, because each may take long to decode."""
+
 ROOM = 16
 """A client's frame bypasses the intake if the inbox, with that frame, holds at most this many messages."""
 
@@ -151,6 +154,7 @@ class Intake:
         node = next(iter(account.nodes))
         parcels = account.nodes.pop(node)
         parcel = parcels[0]
+        portion = 1 if parcel.cost_bytes > LONG_PARCEL_BYTES else portion
         envelopes = parcel.take(TRUSTED_PORTION if is_trusted(parcel.principal) else portion)
         account.messages -= len(envelopes)
         if not parcel.left:

@@ -60,6 +60,10 @@ class Stalls:
             _extend(self._share_until_us, team, SHARE_FACTOR * min(elapsed_ns, cpu_ns + MAX_WAIT_NS), now_us)
         return False
 
+    def note_other(self, now_us: int) -> None:
+        """Count the next step's team as not alone: the process also serves teams whose steps it does not see."""
+        self._latest_team, self._latest_us = "", now_us
+
     def pause_us(self, team: str, now_us: int) -> int:
         """How much longer the team's messages must wait."""
         stall_us, share_us = self._stall_until_us.get(team, now_us), self._share_until_us.get(team, now_us)

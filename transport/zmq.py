@@ -85,6 +85,7 @@ class ZmqTransport(ReceivingHalf):
         self._intake = Intake()
         self._turns, self._paused, self._stalls = self._intake.turns, self._intake.paused, Stalls()
         self._single_until_us = {}
+        self.known_teams = {}
         self._untold, self._told_until_us = {}, {}
         self._waiting = lambda: 0
         self._sweep_timer: asyncio.TimerHandle | None = None

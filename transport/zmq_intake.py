@@ -19,7 +19,17 @@ from mesos_actor.protocol.ids import Address, Node, Principal, address
 from mesos_actor.protocol.messages.access import PauseTeam
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.transport.clock import work_ns
-from mesos_actor.transport.codec import Bulk, Envelope, Frame, Unreadable, packed, read_envelope
+from mesos_actor.transport.codec import (
+    SHORT_FRAME_BYTES,
+    Bulk,
+    Envelope,
+    Frame,
+    Unreadable,
+    packed,
+    read_envelope,
+    refuse_envelope,
+)
+from mesos_actor.transport.density import DENSE_VALUES, MAX_TEAM_VALUES, count_values
 from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_trusted
 from mesos_actor.transport.security import ANONYMOUS, CLUSTER
 from mesos_actor.transport.stalls import ALONE_US, Stalls
@@ -66,6 +76,9 @@ class IntakePart(SendingHalf):
     _told_until_us: dict[tuple[Node, str], int]
     teams: Teams | None = None
     """Set in a master's process."""
+    known_teams: dict[str, Callable[[Principal], str]]
+    """By actor: returns a sender's team, or an empty one, where `teams` does not: in a follower or an agent. Such a team pays only
+    for decoding dense messages."""
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
         """See transport.Regulated."""
@@ -119,6 +132,9 @@ class IntakePart(SendingHalf):
 
     def _team_of(self, principal: Principal) -> str:
         return "" if self.teams is None else self.teams.team_of(principal)
+
+    def _known_team(self, principal: Principal) -> str:
+        return next(filter(None, (team_of(principal) for team_of in self.known_teams.values())), "")
 
     def payer_of(self, to: Address, sender: Address, principal: Principal, message: Message) -> str:
         """See transport.Meter."""
@@ -234,7 +250,7 @@ class IntakePart(SendingHalf):
                 envelope = item
             else:
                 assert isinstance(item, msgspec.Raw)
-                found = self._read_late(node, item)
+                found = self._read_late(node, principal, item)
                 if found is None:
                     continue
                 envelope = found
@@ -243,9 +259,9 @@ class IntakePart(SendingHalf):
                 continue
             deliver(envelope.to, Address(f"{node}/{envelope.sender}"), principal, envelope.cause, envelope.message)
 
-    def _read_late(self, node: Node, data: msgspec.Raw) -> Envelope | None:
+    def _read_late(self, node: Node, principal: Principal, data: msgspec.Raw) -> Envelope | None:
         try:
-            found = read_envelope(data)
+            found = self._decode_long(node, principal, data) if len(data) > SHORT_FRAME_BYTES else read_envelope(data)
         except PeerError as error:
             self._count("dropped.undecodable", node=node, error=str(error))
             return None
@@ -253,6 +269,19 @@ class IntakePart(SendingHalf):
             return found
         self._answer(node, found)
         return None
+
+    def _decode_long(self, node: Node, principal: Principal, data: msgspec.Raw) -> Envelope | Unreadable:
+        """Like `read_envelope`, but refuse a team's message that has too many values."""
+        if self._team_of(principal):  # `let_in` charges it
+            return _decode_bounded(data)
+        team = self._known_team(principal)
+        if not team or count_values(memoryview(data), DENSE_VALUES) < DENSE_VALUES:
+            return read_envelope(data)
+        with self._charged(node, team):
+            try:
+                return _decode_bounded(data)
+            finally:
+                self._stalls.note_other(self._clock.monotonic_us())  # other teams' work comes from the leader
 
     def _answer(self, node: Node, item: Unreadable) -> None:
         self._count(f"dropped.{item.reason}", node=node, about=item.about, error=item.text)
@@ -265,3 +294,9 @@ class IntakePart(SendingHalf):
     def _flush_answers(self) -> None:
         self._flush_handle = None
         self.flush()
+
+
+def _decode_bounded(data: msgspec.Raw) -> Envelope | Unreadable:
+    if len(data) < MAX_TEAM_VALUES or count_values(memoryview(data), MAX_TEAM_VALUES) < MAX_TEAM_VALUES:
+        return read_envelope(data)
+    return refuse_envelope(data, f"it has {MAX_TEAM_VALUES} values or more; among several teams, send fewer at once")

@@ -368,7 +368,9 @@ class ReceivingHalf(BufferPart):
     ) -> tuple[Frame | Bulk, list[Unreadable]] | None:
         """Like `_read`. A team's messages stay undecoded until its turn, and it is charged for the time."""
         if not (team := self._team_of(principal)):
-            return self._read(data, node, late)
+            if team := self._known_team(principal):
+                self.charge(node, team, 0, 0)  # the team's pause applies to each of its keys and executors
+            return self._read(data, node, late or bool(team))
         with self._charged(node, team):
             return self._read(data, node, late=True)
 

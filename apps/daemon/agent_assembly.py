@@ -6,11 +6,13 @@ import contextlib
 import os
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mesos_actor._version import __version__
 from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.client_requests import timed_team
 from mesos_actor.apps.daemon.executor_keys import ExecutorKeys, KeptKeys
 from mesos_actor.apps.daemon.start_config import StartConfig
 from mesos_actor.isolation.checks.probers import checks_port
@@ -108,7 +110,9 @@ class AgentAssembly:
             )
             host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking)
             settings = self.config.agent_settings(detected.resources, masters, __version__, *host)
-            return Agent(settings) if self.http is None else self.http.agent(settings, self._transport().node)
+            made = Agent(settings) if self.http is None else self.http.agent(settings, self._transport().node)
+            self._transport().known_teams["agent"] = partial(timed_team, made.workload)
+            return made
 
         runtime.spawn("agent", agent, durable=True)
 

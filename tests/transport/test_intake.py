@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from mesos_actor.protocol.ids import Node, Principal, Term
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.transport.codec import Envelope
-from mesos_actor.transport.intake import PORTION, Intake, Parcel
+from mesos_actor.transport.intake import LONG_PARCEL_BYTES, PORTION, Intake, Parcel
 
 BOB = Principal("bob")
 
@@ -126,3 +126,11 @@ def test_a_paused_account_keeps_its_messages_and_gets_no_turn() -> None:
     for name in ("@lab", "@web"):
         intake.resume(name)
     assert ([intake.take()[0].node for _ in range(2)], list(intake.turns)) == (["peer:a", "peer:a"], [])
+
+
+def test_a_clients_long_parcel_is_delivered_one_message_at_a_time() -> None:
+    intake, long = Intake(), parcel("a", 0, 3)
+    long.cost_bytes = LONG_PARCEL_BYTES + 1
+    intake.add("bob", long)
+
+    assert [len(intake.take()[1]) for _ in range(3)] == [1, 1, 1]

@@ -11,10 +11,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Principal, Term, address
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Principal, TaskId, Term, address
 from mesos_actor.protocol.messages.access import PauseTeam
 from mesos_actor.protocol.messages.agents import Ping
-from mesos_actor.protocol.messages.scheduler import FromExecutor, Teardown
+from mesos_actor.protocol.messages.scheduler import FromExecutor, Reconcile, Refused, Teardown
+from mesos_actor.transport import zmq_intake
 from mesos_actor.transport.codec import FRAME_TARGET_MESSAGES, MAX_FRAME_MESSAGES, Batch, encode_header
 from mesos_actor.transport.intake import MESSAGE_COST_BYTES
 from mesos_actor.transport.security import CLUSTER, Keys, create_client_key, load_keys
@@ -94,6 +95,43 @@ def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
 
     master.transport._resume("@lab")
     world.run_until(lambda: len(master.delivered) == 3)
+
+
+def dense(count: int) -> Reconcile:
+    return Reconcile(FrameworkId("f"), tuple((TaskId(f"task{number}"), AgentId("")) for number in range(count // 3)))
+
+
+@pytest.mark.parametrize("process", ["leader", "follower or agent", "without teams"])
+def test_a_teams_message_with_too_many_values_is_refused_undecoded(
+    world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch, process: str
+) -> None:
+    monkeypatch.setattr(zmq_intake, "MAX_TEAM_VALUES", 25_000)
+    master, flooder = world.listening(keys), world.end(bob)
+    master.transport.teams = LAB if process == "leader" else None
+    master.transport.known_teams = {} if process == "without teams" else {"master": LAB.team_of}
+    flooder.send(address(master.node, "master"), dense(25_000))
+    world.run_until(lambda: bool(master.delivered or flooder.delivered))
+
+    refusals = [one.message.text for one in flooder.delivered if isinstance(one.message, Refused)]
+    assert ["25000 values or more" in text for text in refusals] == [True] * (process != "without teams")
+
+
+def test_a_follower_or_agent_pauses_a_team_only_for_dense_messages(
+    world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(zmq_intake, "work_ns", Mock(side_effect=range(0, 10**12, 10**9)))
+    master, flooder = world.listening(keys), world.end(bob)
+    master.transport.known_teams = {"master": LAB.team_of}
+    flooder.send(
+        address(master.node, "master"), FromExecutor(FrameworkId("f"), AgentId(""), ExecutorId(""), bytes(10**6))
+    )
+    world.run_until(lambda: len(master.delivered) == 1)
+    assert not master.transport._paused
+
+    flooder.send(address(master.node, "master"), dense(25_000))
+    world.run_until(lambda: len(master.delivered) == 2)
+    assert master.transport._paused == {"@lab", "bob"}
+    assert master.transport._stalls.pause_us("@lab", master.transport._clock.monotonic_us()) > MAX_PAUSE_US // 2
 
 
 def test_after_a_gap_a_teams_messages_are_delivered_one_by_one(world: ZmqWorld, keys: Keys, bob: Keys) -> None:

@@ -52,7 +52,8 @@ class Facts:
         self._hostname = hostname
         self._counts = metrics.Counts()
         self._series = ClusterSeries()
-        self._asked: dict[int, Tell] = {}
+        #: Exchange -> its client, and who takes the metrics.
+        self._asked: dict[int, tuple[str, Tell]] = {}
         #: The exchanges in `_asked` that wait for the leader.
         self._waiting: list[int] = []
         self._of_term = NOT_MEASURED
@@ -122,11 +123,12 @@ class Facts:
     def measure(self, ctx: Context, exchange: int, tell: Tell) -> None:
         """Measure the host, then call `tell` with all metrics. Raises CallError if the client may not see them, or
         too many requests are pending."""
-        if not self.mirror.access.sees_all(self.mirror.reader or ""):
+        reader = self.mirror.reader or ""
+        if not self.mirror.access.sees_all(reader):
             raise CallError(403, "403 Forbidden. The metrics describe all teams, and need the right 'view'")
         if len(self._asked) >= MAX_QUESTIONS:
             raise CallError(503, "503 Service Unavailable.")
-        self._asked[exchange] = tell
+        self._asked[exchange] = reader, tell
         if ctx.now_us < self._fresh_until_us or not self.feed.leader:
             ctx.send(HOST, MeasureHost(exchange))
             return
@@ -153,14 +155,17 @@ class Facts:
 
     @handles(HostLoad, sender=Sender.PORT)
     def on_host_load(self, ctx: Context, _sender: Address, message: HostLoad) -> None:
-        tell = self._asked.pop(message.exchange, None)
-        if tell is not None:
+        if message.exchange in self._asked:
+            reader, tell = self._asked.pop(message.exchange)
             elected = bool(self.feed.leader) and node_of(self.feed.leader) == node_of(self._own)
-            known = metrics.snapshot(self.state, self._counts, len(self._streams.open), elected, ctx.now_us)
+            state, counts, of_cluster = self.state, self._counts, self._series
             of_term = self._of_term if self.feed.leader else NOT_MEASURED
-            known |= dict(of_term.metrics) | metrics.of_traffic(self.state, of_term.frameworks) | of_quotas(self.state)
+            if not (self.mirror.whole and self.mirror.access.sees_all(reader)):  # the table was unknown at the request
+                state, counts, of_cluster, of_term = MirroredState(), metrics.Counts(), ClusterSeries(), NOT_MEASURED
+            known = metrics.snapshot(state, counts, len(self._streams.open), elected, ctx.now_us)
+            known |= dict(of_term.metrics) | metrics.of_traffic(state, of_term.frameworks) | of_quotas(state)
             # Only the leader's gateway has the cluster's series, so that a sum over all masters is right.
-            known = known | self._series.measure(self.state) if elected else mesos_named(known)
+            known = known | of_cluster.measure(state) if elected else mesos_named(known)
             known[series("master_is_leader")] = float(elected)
             known[series("master_has_leader")] = float(bool(self.feed.leader))
             tell(ctx, known | metrics.of_host(message))

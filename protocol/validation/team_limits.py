@@ -12,6 +12,7 @@ from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, RLimit, T
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import scalar_text
+from mesos_actor.protocol.validation.limits import OWN_ONLY
 
 MIN_MEM_BYTES: Final = 32 << 20
 """The least that any container gets (isolation/cgroups/limits.py). A quota would not count all of a smaller request."""
@@ -34,6 +35,9 @@ MAX_DISCOVERY_ITEMS: Final = 200
 """The ports and labels of a task's discovery. Each gateway decodes them at every change of the task."""
 MAX_IO_WEIGHT: Final = 100
 """The weight of a task that sets none."""
+IO_RATES: Final = ("io_read_bytes", "io_write_bytes", "io_reads", "io_writes")
+"""Limits that a team may not set among several. A throttled request keeps its pages locked, which stops every other
+reader of that file, the agent included. Its task cannot be killed until it completes."""
 MAX_RLIMITS: Final = {
     "nice": 0,
     "rtprio": 0,
@@ -125,6 +129,9 @@ def among_teams_error(task: Task) -> str | None:
         count = len(found.labels) + sum(1 + len(port.labels) for port in found.ports)
         if count > MAX_DISCOVERY_ITEMS:
             return f"its discovery has {count} ports and labels; among several teams, use at most {MAX_DISCOVERY_ITEMS}"
+    limits = task.limits if task.executor is None else task.executor.limits
+    if rate := next((field for field in IO_RATES if getattr(limits, field) is not None), ""):
+        return f"limit '{OWN_ONLY[rate]}' is {getattr(limits, rate)}; among several teams, leave it out"
     command = None if task.executor is None else task.executor.command
     count = 0 if command is None else len(command.argv) + len(command.env) + len(command.uris)
     if count > MAX_EXECUTOR_STRINGS:

@@ -16,7 +16,7 @@ from mesos_actor.actors.agent_parts import retained_data
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
 from mesos_actor.actors.agent_parts.client_requests import timed_team
 from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
-from mesos_actor.actors.framework import command_task
+from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.actors.schedulers.specs import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
@@ -26,7 +26,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, SpawnExec, StartExec
 from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Status
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Status, TaskLimits
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState
@@ -36,6 +36,7 @@ from tests.actors.agent_api.http_scene import Owner
 from tests.actors.agent_parts.test_tenants import SERVICE
 from tests.actors.job_cluster import submit
 from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.workloads import worker
 
 SMALL = Resources.of(cpus=0.1, mem=32)
 
@@ -125,6 +126,17 @@ def test_a_teams_discovery_has_at_most_200_ports_and_labels(extra: int) -> None:
     problem = among_teams_error(replace(command_task("t", ["true"], SMALL), discovery=discovery))
 
     assert ("201 ports and labels" in (problem or "")) == bool(extra) == bool(problem)
+
+
+@pytest.mark.parametrize("field", [name for name in TaskLimits.__struct_fields__ if name.startswith("io_")])
+def test_a_teams_container_has_no_limit_on_a_rate_of_its_disk(field: str) -> None:
+    limits = replace(TaskLimits(), **{field: 2})
+    tasks = (
+        replace(command_task("t", ["true"], SMALL), limits=limits),
+        executor_task("t", replace(worker("e"), limits=limits), SMALL),
+    )
+
+    assert ["leave it out" in (among_teams_error(task) or "") for task in tasks] == [field != "io_weight"] * 2
 
 
 def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:

@@ -10,11 +10,14 @@ Kernel document: Documentation/admin-guide/cgroup-v2.rst, "cgroup.events", "cgro
 # ruff: noqa: PTH120
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 
 MAX_DEPTH = 32
 """Maximum depth of child cgroups searched for processes. cgroup.kill has no such limit."""
+DYING_WEIGHT = 100
+"""The least cpu.weight of killed processes: that of one requested processor."""
 
 
 def pids_in(directory: str, depth: int = MAX_DEPTH) -> list[int]:
@@ -51,19 +54,29 @@ def says_populated(events: int) -> bool:
 
 
 def kill_all(directory: str) -> str:
-    """Kill all processes in the cgroup and its descendants, including concurrent forks. Returns the kernel's error;
-    empty on success or if the cgroup is gone."""
+    """Kill all processes in the cgroup and its descendants, including concurrent forks, and lift its cpu limit.
+    Returns the kernel's error; empty on success or if the cgroup is gone."""
     try:
-        descriptor = os.open(f"{directory}/cgroup.kill", os.O_WRONLY | os.O_CLOEXEC)
-        try:
-            os.write(descriptor, b"1")
-        finally:
-            os.close(descriptor)
+        _write(f"{directory}/cgroup.kill", b"1")
     except FileNotFoundError:
         return "" if not is_populated(directory) else "this kernel has no cgroup.kill"
     except OSError as error:
         return error.strerror or str(error)
+    # The kernel frees their memory within their limit, which a task can make a hundredth of a processor.
+    with contextlib.suppress(OSError):  # the cgroup is gone, or has no cpu controller
+        _write(f"{directory}/cpu.max", b"max")
+        with open(f"{directory}/cpu.weight", "rb") as opened:
+            if int(opened.read()) < DYING_WEIGHT:
+                _write(f"{directory}/cpu.weight", b"%d" % DYING_WEIGHT)
     return ""
+
+
+def _write(path: str, content: bytes) -> None:
+    descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    try:
+        os.write(descriptor, content)
+    finally:
+        os.close(descriptor)
 
 
 def place_of(pid: int) -> str:

@@ -20,6 +20,7 @@ from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
 from mesos_actor.actors.agent_parts.executors import (
     Executors,
 )
+from mesos_actor.actors.agent_parts.group_ports import GroupPorts
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.recovery import RECOVER_TIMER, Recovery
 from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
@@ -88,6 +89,7 @@ PARTS = (
     ExecAudit,
     Checks,
     ShutdownDelays,
+    GroupPorts,
     AgentAccess,
     Oversubscription,
     AgentResources,
@@ -134,6 +136,7 @@ class Agent(Actor):
                 self.checks,
                 self.sessions.audit,
                 self.tasks.delays,
+                self.tasks.group_ports,
                 self.queues,
                 self.access,
                 self.resources,

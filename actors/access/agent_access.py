@@ -41,8 +41,12 @@ def closed_ports(owner: str, access: Access, settings: AgentSettings, node: Node
         return ()
     numbers = (one.rpartition(":")[2] for one in (node, settings.http_endpoint, *map(node_of, settings.masters)))
     listening = ((int(number), int(number)) for number in numbers if number.isdecimal() and int(number) < 1 << 16)
-    shared = canonical(one for task in group for one in task.resources.ranges("ports"))
-    return subtract(canonical((*settings.resources.ranges("ports"), *listening)), shared)
+    return subtract(canonical((*settings.resources.ranges("ports"), *listening)), ports_of(group))
+
+
+def ports_of(tasks: Iterable[Task]) -> Ranges:
+    """Return the ports in the resources of `tasks`."""
+    return canonical(one for task in tasks for one in task.resources.ranges("ports"))
 
 
 class AgentAccess:

@@ -8,7 +8,9 @@ writes, because those writes need the space that the orders free.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX
@@ -89,8 +91,8 @@ class DiskPressure:
             ctx.send_at_once(SANDBOX, CollectGarbage(0, keep, wanted_bytes, self._workload.teams()))
         elif ctx.now_us >= self._not_before_us and self._workload.containers:
             self._measuring = True
-            running = ((entry.framework_id, name) for name, entry in self._workload.containers.items())
-            ctx.send_at_once(DISK, MeasureSandboxes(tuple(running)))
+            kept = self._workload.containers | self._workload.volume_keepers()
+            ctx.send_at_once(DISK, MeasureSandboxes(tuple((entry.framework_id, name) for name, entry in kept.items())))
 
     def on_collected(self, message: GarbageCollected) -> None:
         """Old sandboxes were removed. The next DiskSpace shows whether that was enough."""
@@ -107,7 +109,7 @@ class DiskPressure:
         if not self.full:
             return
         asked = {name: self._asked_bytes(name) for name in self._workload.containers}
-        sizes = [one for one in message.sizes if one.container_id in asked]
+        sizes = [one for one in self._with_group_volumes(message.sizes) if one.container_id in asked]
         missing = self.space.missing_inodes or self.space.missing_bytes
         of_frameworks, containers = self._workload.teams(), self._workload.containers
         teams = {name: of_frameworks.get(entry.framework_id, "") for name, entry in containers.items()}
@@ -121,6 +123,20 @@ class DiskPressure:
         text = f"{self.space.text}, and nothing else here had written as much: {found.text}"
         ctx.warn("biggest_writer_ended", container=found.container_id, text=text)
         ctx.send_at_once(CONTAINERIZER, KillContainer(found.container_id, 0, "disk", text))
+
+    def _with_group_volumes(self, sizes: Sequence[SandboxSize]) -> Iterable[SandboxSize]:
+        """Add an ended task's sandbox to that of the team's task which keeps it. No request covers it any more."""
+        found, teams = {one.container_id: one for one in sizes}, self._workload.teams()
+        for name, run in self._workload.volume_keepers().items():
+            if teams.get(run.framework_id) and (kept := found.get(name)) and (own := found.get(run.container_id)):
+                found[run.container_id] = replace(
+                    own,
+                    used_bytes=own.used_bytes + kept.used_bytes,
+                    inodes=own.inodes + kept.inodes,
+                    text=f"{own.text}; and its group's volumes keep the sandbox of an ended task, with {kept.text}",
+                    is_incomplete=own.is_incomplete or kept.is_incomplete,
+                )
+        return found.values()
 
     def _asked_bytes(self, name: ContainerId) -> int:
         entry = self._workload.containers[name]

@@ -124,6 +124,7 @@ class Recovery:
             stream.history.append((stream.running_since_us or launched_us, stream.state, "", ""))
         run = TaskRun(record.framework_id, record.role, record.task, record.container_id, stream)
         run.group_container, run.origin = record.group_container, record.origin
+        run.group_ports = record.group_ports
         self._workload.add_run(framework, run)
         if record.task.executor is None:
             if stream.terminal:
@@ -175,6 +176,9 @@ class Recovery:
         for run in list(self._workload.runs()):
             if run.task.executor is not None and run.executor is None and not run.stream.terminal:
                 self._reports.end(ctx, run, EXECUTOR_VANISHED)
+        for framework in self._workload.frameworks.values():
+            for group in framework.groups:
+                self._tasks.group_ports.narrow_soon(ctx, framework.framework_id, group)
         self._workload.counters.recovery_time_secs = max(0, ctx.now_us - self._began_us) / SECOND_US
         ctx.log("recovered", containers=len(found), tasks=self._workload.run_count)
         return True

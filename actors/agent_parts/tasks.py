@@ -14,6 +14,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
 from mesos_actor.actors.agent_parts.executors import Executors
 from mesos_actor.actors.agent_parts.group_fate import members_to_kill, sidecar_failure
+from mesos_actor.actors.agent_parts.group_ports import GroupPorts
 from mesos_actor.actors.agent_parts.launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -91,6 +92,7 @@ class Tasks:
         self._executors = executors
         self._workload = workload
         self.delays = ShutdownDelays(workload)
+        self.group_ports = GroupPorts(settings, workload)
         #: Called with every exit of a container, possibly more than once.
         self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
         #: Called when a command task with checks has started, or is found running after a restart.
@@ -196,6 +198,7 @@ class Tasks:
         self._workload.containers[name] = run
         if task.group:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
+            self.group_ports.share(run, order.tasks)
         self._reports.accountant.launched(ctx, run, order.origin)
         if not recorded:
             ctx.persist(run.record_key, run.record())
@@ -350,6 +353,7 @@ class Tasks:
         self, ctx: Context, framework_id: FrameworkId, group: str, has_failed: bool = True, failure: str = ""
     ) -> None:
         """Kill the tasks of a group that must end because another has ended. With a `failure`, they end as FAILED."""
+        self.group_ports.narrow_soon(ctx, framework_id, group)
         framework = self._workload.frameworks.get(framework_id)
         if framework is None or framework.leaving:
             return

@@ -59,6 +59,7 @@ class TaskRun:
         "executor",
         "framework_id",
         "group_container",
+        "group_ports",
         "has_queue",
         "kill_grace_ms",
         "killed_by",
@@ -82,6 +83,8 @@ class TaskRun:
         self.stream = stream
         #: As in LaunchContainer.
         self.group_container = ContainerId("")
+        #: The ports of its group's other tasks that it may bind; see group_ports.py.
+        self.group_ports: tuple[tuple[int, int], ...] = ()
         self.origin: LaunchOrigin | None = None
         #: The main process of a command task; 0 until it has started.
         self.pid = 0
@@ -115,6 +118,7 @@ class TaskRun:
             launched_us,
             self.group_container,
             self.origin,
+            self.group_ports,
         )
 
     def report(self, whole: bool = False) -> TaskReport:
@@ -322,8 +326,13 @@ class Workload:
 
     def sandboxes_in_use(self) -> tuple[ContainerId, ...]:
         """The containers that run, or whose sandboxes hold the group volumes of a running task."""
-        runs = (entry for entry in self.containers.values() if isinstance(entry, TaskRun))
-        return (*self.containers, *(run.group_container for run in runs if run.group_container))
+        return (*self.containers, *self.volume_keepers())
+
+    def volume_keepers(self) -> dict[ContainerId, TaskRun]:
+        """Ended container whose sandbox holds group volumes -> a running task that uses them."""
+        runs = (entry for entry in self.containers.values() if isinstance(entry, TaskRun) and entry.group_container)
+        users = (run for run in runs if run.task.command is not None and run.task.command.group_volumes)
+        return {run.group_container: run for run in users if run.group_container not in self.containers}
 
     def teams(self) -> dict[FrameworkId, str]:
         """The team of each framework that may have sandboxes here; empty unless the access table is enforced."""

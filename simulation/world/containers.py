@@ -392,9 +392,7 @@ class FakeContainerizer:
     def _on_update(self, message: UpdateContainer) -> None:
         container = self._survivors.containers.get(message.container_id)
         if container is not None and not container.ended:
-            container.launch = msgspec.structs.replace(
-                container.launch, resources=message.resources, limits=message.limits
-            )
+            container.launch = msgspec.structs.replace(container.launch, **msgspec.structs.asdict(message))
 
     def _on_forget(self, message: ForgetContainer) -> None:
         self._ends.forget(message.container_id)

@@ -116,7 +116,9 @@ def test_planted_bug_a_sidecar_outlives_its_group(monkeypatch: pytest.MonkeyPatc
 
 def test_the_sandbox_with_the_group_volumes_is_in_use_until_the_last_task_ends() -> None:
     sim = cluster(1)
-    owner = sim.spawn(Owner(group("true", "sleep 999")))
+    first, second = group("true", "sleep 999")
+    sharing = Command(("sleep", "999"), group_volumes=(GroupVolume("v", "v"),))
+    owner = sim.spawn(Owner([first, replace(second, command=sharing)]))
     sim.run(2)
     sim.agents[0].crash()
     sim.agents[0].start()

@@ -1,0 +1,69 @@
+"""Takes the ports of a group's ended tasks from its other tasks.
+
+The tasks of a team's group may bind each other's ports. But the master offers an ended task's ports to other teams.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from mesos_actor.actors.access.agent_access import closed_ports, ports_of, with_team_defaults
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.containers import UpdateContainer
+from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.resources import ranges
+
+NARROW_TIMER = "group-ports"
+NARROW_AFTER_US = 500_000
+"""The ends within this time cause one update of each other task."""
+
+
+class GroupPorts:
+    """Keeps `TaskRun.group_ports` within the ports of the group's tasks that have not ended."""
+
+    def __init__(self, settings: AgentSettings, workload: Workload) -> None:
+        self._settings = settings
+        self._workload = workload
+        self._changed: dict[tuple[FrameworkId, str], None] = {}
+
+    def share(self, run: TaskRun, group: Iterable[Task]) -> None:
+        """Note which ports of the other tasks of its `group` the new `run` may bind."""
+        assert run.task.command is not None
+        container, access = run.task.command.container, self._workload.access
+        owner = self._workload.frameworks[run.framework_id].info.principal
+        if access.team_of(owner, run.role) and (container is None or container.network == "host"):
+            run.group_ports = ranges.subtract(ports_of(group), ports_of((run.task,)))
+
+    def narrow_soon(self, ctx: Context, framework_id: FrameworkId, group: str) -> None:
+        """A task of the group may have ended."""
+        if any(run.group_ports for run in self._live(framework_id, group)):
+            if not self._changed:
+                ctx.set_timer(NARROW_TIMER, NARROW_AFTER_US)
+            self._changed[framework_id, group] = None
+
+    def _live(self, framework_id: FrameworkId, group: str) -> list[TaskRun]:
+        framework = self._workload.frameworks.get(framework_id)
+        members = () if framework is None else framework.groups.get(group, {}).values()
+        return [run for run in members if not run.stream.terminal]
+
+    @timer(NARROW_TIMER)
+    def on_narrow_timer(self, ctx: Context, _rest: str) -> None:
+        changed, self._changed = self._changed, {}
+        for framework_id, group in changed:
+            live = self._live(framework_id, group)
+            held = ports_of(run.task for run in live)
+            for run in live:
+                if (left := ranges.intersect(run.group_ports, held)) != run.group_ports:
+                    run.group_ports = left
+                    ctx.send(CONTAINERIZER, self._update_of(ctx, run))
+
+    def _update_of(self, ctx: Context, run: TaskRun) -> UpdateContainer:
+        access, owner = self._workload.access, self._workload.frameworks[run.framework_id].info.principal
+        size = with_team_defaults(run.task.resources - run.task.resources.volumes(), owner, access, self._settings)
+        closed = ranges.subtract(closed_ports(owner, access, self._settings, ctx.node, (run.task,)), run.group_ports)
+        return UpdateContainer(run.container_id, size, run.task.limits, closed, access.team_of(owner, run.role))

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import errno
 import os
 import shutil
 import tempfile
@@ -255,14 +256,17 @@ def test_room_for_a_copy_is_made_by_the_oldest(stream: Stream, monkeypatch: pyte
     stream.check()
 
 
-def test_a_file_system_that_can_cut_nothing_is_told_of(stream: Stream, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("number", "raised"), [(errno.EOPNOTSUPP, CannotCut), (errno.ENOSPC, OSError)])
+def test_a_file_system_that_can_cut_nothing_is_told_from_a_full_quota(
+    stream: Stream, monkeypatch: pytest.MonkeyPatch, number: int, raised: type[Exception]
+) -> None:
     def unable(*arguments: int) -> None:
-        raise OSError(95, "Operation not supported")
+        raise OSError(number, os.strerror(number))
 
     monkeypatch.setattr(output_files, "fallocate", unable)
     stream.write(2 * FILE_BYTES)
 
-    with pytest.raises(CannotCut):
+    with pytest.raises(raised):
         stream.files.rotate(FILE_BYTES, 3)
     assert stream.check() == 0
 

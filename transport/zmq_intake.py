@@ -77,8 +77,8 @@ class IntakePart(SendingHalf):
     teams: Teams | None = None
     """Set in a master's process."""
     known_teams: dict[str, Callable[[Principal], str]]
-    """By actor: returns a sender's team, or an empty one, where `teams` does not: in a follower or an agent. Such a team pays only
-    for decoding dense messages."""
+    """By actor: returns a sender's team, or an empty one, where `teams` does not: in a follower or an agent. Such a
+    team pays only for decoding dense messages."""
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
         """See transport.Regulated."""

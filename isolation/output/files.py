@@ -337,8 +337,8 @@ class OutputFiles:
 
 def _can(live: int, mode: int) -> bool:
     """Whether the file system supports the fallocate `mode`. Probes a range past the end of the file, which changes
-    nothing; a supported collapse then fails as invalid rather than as unsupported. Raises OSError for what concerns only
-    this file, such as a full quota."""
+    nothing; a supported collapse then fails as invalid rather than as unsupported. Raises OSError for what concerns
+    only this file, such as a full quota."""
     try:
         fallocate(live, mode, 1 << 42, BLOCK_BYTES)
     except OSError as error:

@@ -24,7 +24,7 @@ def values_in(value: object) -> int:
 @given(VALUES)
 @example([*BLOBS, *NUMBERS, [0] * 70_000, dict.fromkeys(map(str, range(20)))])
 def test_every_value_counts_once_whatever_its_size(value: object) -> None:
-    data, count = memoryview(msgpack.packb(value)), values_in(value)
+    data, count = memoryview(msgpack.Packer().pack(value)), values_in(value)
 
     assert (count_values(data, count + 5), count_values(data, count - 1)) == (count, count - 1)
 

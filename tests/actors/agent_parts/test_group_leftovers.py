@@ -47,7 +47,7 @@ def test_a_group_loses_the_ports_of_an_ended_task(crash_after_s: float | None) -
     sim.until(lambda: len(agent.running()) == 3)
 
     def closed() -> list[tuple[tuple[int, int], ...]]:
-        launches = (agent.survivors.containers[name].launch for name in agent.running())
+        launches = (one.launch for one in agent.survivors.containers.values() if not one.ended)
         return [tuple(pair for pair in one.closed_ports if pair[0] <= 8) for one in launches]
 
     assert closed() == [((4, 8),)] * 3

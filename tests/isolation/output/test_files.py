@@ -4,8 +4,8 @@ twice, whenever the mover dies."""
 from __future__ import annotations
 
 import contextlib
-import json
 import errno
+import json
 import os
 import shutil
 import tempfile

@@ -33,9 +33,9 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: s
     )
     if viewer.sees_all:
         return own
-    shown.update(one.framework_id for one in (*own.frameworks, *own.executors))
-    hosts = [one.agent_id for one in (*changes.agents, *changes.tasks, *changes.executors)]
-    hosts += [key[0] for key in changes.no_executors]
+    shown.update((one.framework_id for one in own.frameworks), (one.framework_id for one in own.executors))
+    hosts = {one.agent_id for one in changes.agents} | {one.agent_id for one in changes.tasks}
+    hosts |= {one.agent_id for one in changes.executors} | {key[0] for key in changes.no_executors}
     cluster.flush()  # until then, the usage includes what has ended in this turn
     return replace(
         own,
@@ -43,7 +43,7 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: s
         no_offers=(),
         no_frameworks=tuple(one for one in changes.no_frameworks if one in shown),
         no_executors=tuple(key for key in changes.no_executors if key[1] in shown),
-        usage=tuple(_usage(cluster, agent_id) for agent_id in sorted(set(hosts))),
+        usage=tuple(_usage(cluster, agent_id) for agent_id in sorted(hosts)),
     )
 
 

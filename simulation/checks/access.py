@@ -163,7 +163,7 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
                     self.fail(f"{reader!r} was told of framework {name}, which is {info.principal}'s")
 
     def _judge_rows(self, reader: str, changes: Changes) -> None:
-        named = {one.framework_id for one in (*changes.tasks, *changes.executors, *changes.offers)}
+        named = {one.framework_id for rows in (changes.tasks, changes.executors, changes.offers) for one in rows}
         if unknown := named.union(key[1] for key in changes.no_executors).difference(self.frameworks):
             self.fail(f"{reader!r} was sent single tasks or executors under the name {min(unknown)!r}")
 

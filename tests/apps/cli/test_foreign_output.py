@@ -40,7 +40,10 @@ class Sandbox:
 
     def __init__(self, owner: str, is_enforced: bool) -> None:
         self.client = self
-        self._rows = {"access": {"enforced": is_enforced, "asker": "olga"}, "frameworks": {"principal": owner}}
+        self._rows: dict[str, Row] = {
+            "access": {"enforced": is_enforced, "asker": "olga"},
+            "frameworks": {"principal": owner},
+        }
 
     async def query(self, what: str, match: object = None) -> list[Row]:
         return [self._rows[what]]

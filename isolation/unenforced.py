@@ -17,6 +17,8 @@ AIO_EVENT_BYTES = 32
 HIGHEST_PID_MAX = 1 << 22
 MIN_NEIGHBOURS = 1 << 22
 """Entries of the ARP table, which all network namespaces share. A task makes one for each address that it tries."""
+MIN_CONNECTIONS = 1 << 22
+"""Entries of the connection tracker. A team's new connections alone can keep 600,000 (network/rules.py)."""
 
 
 def unenforced(
@@ -37,6 +39,7 @@ def unenforced(
         "aio-max": _setting(sysctl / "fs/aio-max-nr") < resources.mem_bytes() // AIO_EVENT_BYTES,
         # The setting is visible only in the host's own network namespace.
         "neighbours": 0 < _setting(sysctl / "net/ipv4/neigh/default/gc_thresh3") < MIN_NEIGHBOURS,
+        "conntrack": 0 < _setting(sysctl / "net/netfilter/nf_conntrack_max") < MIN_CONNECTIONS,
         "docker": "docker" in containerizers,
     }
     return tuple(name for name, is_lacking in lacking.items() if is_lacking)

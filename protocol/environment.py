@@ -33,6 +33,9 @@ CONTAINER_IP = "MESOS_CONTAINER_IP"
 PORTS = "MESOS_ACTOR_PORTS"
 """The published ports of a container on network `bridge`, host port first: `31000:8080/tcp,31001:53/udp`."""
 
+EXECUTOR_PORT = "MESOS_ACTOR_EXECUTOR_PORT"
+"""A TCP port that leads from the host to an executor which the access table keeps off the host's network."""
+
 PYTHON = "MESOS_ACTOR_PYTHON"
 """The absolute path of the interpreter that the agent itself runs on. Executors only; the containerizer sets it."""
 
@@ -78,6 +81,7 @@ RESERVED = frozenset(
         SANDBOX,
         CONTAINER_IP,
         PORTS,
+        EXECUTOR_PORT,
         PYTHON,
         EXECUTOR_KEY,
         CLUSTER_PUBLIC_KEY,

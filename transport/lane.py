@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 import zmq
 from zmq.utils import z85
 
+from mesos_actor.protocol import environment
 from mesos_actor.transport.buffer_guard import FRAMING_BYTES
 from mesos_actor.transport.descriptors import reserved
 from mesos_actor.transport.zap import ZAP_ADDRESS
@@ -149,6 +150,7 @@ class _ConnectionLimit:
 class LaneListener:
     """A worker's socket, on `host` and the first free one of `ports` (0: any). Admits only `client_key` (Z85).
 
+    On a team's network, where `host` is not its own, it listens on the port that the agent forwards to it.
     Raises OSError if it cannot listen.
     """
 
@@ -223,6 +225,10 @@ class SharedLaneListener(LaneListener):
 
 
 def _bind(router: Socket, host: str, ports: Sequence[int]) -> int:
+    if published := int(os.environ.get(environment.EXECUTOR_PORT, 0)):
+        if 0 not in ports and published not in ports:
+            raise OSError(errno.EADDRNOTAVAIL, f"its team's network gives it only port {published}, so name no ports")
+        host, ports = "0.0.0.0", (published,)
     router.ipv6 = host.startswith("[")
     address = host if router.ipv6 else socket.gethostbyname(host)
     for port in ports:

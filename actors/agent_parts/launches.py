@@ -16,9 +16,10 @@ from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Statistics, Task
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.validation.network import BRIDGE
 
 CONTAINERIZER = local("containerizer")
 
@@ -108,12 +109,22 @@ def as_user(command: Command, framework: FrameworkInfo) -> Command:
 def with_access(
     launch: LaunchContainer, access: Access, owner: Principal, secrets: Iterable[SecretValue]
 ) -> LaunchContainer:
-    """Add the launch's privacy, and those of `secrets` that its command names. Without an enforced table, only
-    the tasks of an `owner` that holds the cluster's key may read that key."""
+    """Add the launch's privacy and network, and those of `secrets` that its command names. Without an enforced table,
+    only the tasks of an `owner` that holds the cluster's key may read that key."""
     named = tuple(one for one in secrets if one.name in launch.command.secrets)
     if access.enforced:
+        if access.is_kept_off_host_network(owner):
+            launch = _off_host_network(launch)
         return replace(launch, private=True, is_only_team=not access.has_rivals, secrets=named)
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
+
+
+def _off_host_network(launch: LaunchContainer) -> LaunchContainer:
+    container = launch.command.container or ContainerSpec()
+    if container.network != "host":
+        return launch
+    command = replace(launch.command, container=replace(container, network=BRIDGE))
+    return replace(launch, command=command, replaces_host_network=True)
 
 
 def command_container(

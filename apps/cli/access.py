@@ -43,11 +43,16 @@ UNENFORCED = {
         "net.ipv4.neigh.default.gc_thresh3 is low, so a task can fill the ARP table; set it to 4194304 and restart the "
         "agent"
     ),
+    "conntrack": (
+        "net.netfilter.nf_conntrack_max is low, so a team can fill the table of connections; set it to 4194304 and "
+        "restart the agent"
+    ),
     "docker": "tasks in Docker Engine have no limit on disk or ports, and share its images",
 }
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""
-MAX_HOSTS = 10
-"""Hosts that one warning names; the others are counted."""
+ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
+MAX_NAMES = 10
+"""Hosts or principals that one warning names; the others are counted."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
 ACTIONS = ("role", "user", *OF_FRAMEWORK, *(right for right in RIGHTS if right not in OF_FRAMEWORK))
 
@@ -79,18 +84,25 @@ def _print(table: AccessTable) -> None:
 
 
 def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
-    """If the table separates several teams, name the hosts that do not enforce the limits between them."""
+    """If the table separates several teams, name the principals and hosts that lack a limit between them."""
     from mesos_actor.runtime.client import query
 
     if not table.enforced or len({role.partition("/")[0] for rule in table.rules for role in rule.roles}) < 2:
         return
+    access = Access(table)
+    if on_host := sorted(name for name in access.first_roles if not access.is_kept_off_host_network(name)):
+        note(f"warning: {_some(on_host, 'access show')}: {ON_HOST_NETWORK}")
     hosts: dict[str, list[str]] = {}
     for row in query(*cluster, "agents", {}):
         for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
             hosts.setdefault(name, []).append(row["hostname"])
     for name, names in hosts.items():
-        more = f" and {len(names) - MAX_HOSTS} more (see `agents --json`)" if len(names) > MAX_HOSTS else ""
-        note(f"warning: {', '.join(sorted(names)[:MAX_HOSTS])}{more}: {UNENFORCED.get(name, name)}")
+        note(f"warning: {_some(sorted(names), 'agents --json')}: {UNENFORCED.get(name, name)}")
+
+
+def _some(names: list[str], command: str) -> str:
+    more = f" and {len(names) - MAX_NAMES} more (see `{command}`)" if len(names) > MAX_NAMES else ""
+    return ", ".join(names[:MAX_NAMES]) + more
 
 
 def _warn_of_shared_roles(table: AccessTable) -> None:
@@ -135,6 +147,10 @@ def set_rule(
         str | None,
         typer.Option(metavar="RIGHT,…", help=" ".join(f"{right}: {text}." for right, text in RIGHTS.items())),
     ] = None,
+    network: Annotated[
+        str | None,
+        typer.Option(metavar="host|bridge", help="bridge: tasks get their team's network in place of the host's."),
+    ] = None,
     dry_run: DryRun = False,
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -149,7 +165,8 @@ def set_rule(
     given = {"members": members, "users": users, "roles": roles, "rights": rights}
     fields = {field: tuple(text.replace(",", " ").split()) for field, text in given.items() if text is not None}
     rule = next((rule for rule in table.rules if rule.name == name), AccessRule(name))
-    _change(cluster, table, ChangeAccess(new_id(), (msgspec.structs.replace(rule, **fields),)), dry_run)
+    rule = msgspec.structs.replace(rule, **fields, network=rule.network if network is None else network)
+    _change(cluster, table, ChangeAccess(new_id(), (rule,)), dry_run)
 
 
 def remove(

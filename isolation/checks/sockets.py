@@ -33,13 +33,16 @@ class TaskSockets:
         self._targets = targets
         self._family = socket.AF_INET6 if order.check.ipv6 else socket.AF_INET
         container = order.launch.command.container
-        self._is_on_host = container is None or container.network == "host"
+        #: None until the first probe has looked whether the agent gave the task another network than the host's.
+        self._is_on_host: bool | None = None if container is None or container.network == "host" else False
         self._namespace: int | None = None
         self._spare: list[int] = []
 
     def take(self) -> Generator[bool, None, socket.socket]:
         """Return a new non-blocking socket; yields False while it waits. Raises Unavailable."""
         try:
+            if self._is_on_host is None:
+                self._is_on_host = not self._targets.has_joined_network(self._order.launch)
             if self._is_on_host:
                 return socket.socket(self._family, _STREAM)
             if self._namespace is None:

@@ -113,6 +113,11 @@ def create_parameters(
     """Build the ContainerCreate body. `pids_limit`: the default process limit. `disk`: the device node of the sandbox's
     disk. Raises CommandError."""
     command, spec = launch.command, spec_of(launch.command)
+    if launch.replaces_host_network:
+        raise CommandError(
+            "network: the access table keeps this task off the host's network; in Docker Engine, set the network "
+            "'bridge' and publish its ports, or use the type 'linux'"
+        )
     if command.group_volumes or (launch.group_container and spec.network == "bridge"):
         raise CommandError("container: Docker Engine shares no network or volume in a task group; use the type 'linux'")
     if problem := published_error(spec, launch.resources):

@@ -94,6 +94,10 @@ class Targets:
         finally:
             os.close(pidfd)
 
+    def has_joined_network(self, launch: LaunchContainer) -> bool:
+        """Whether the container runs on the agent's bridge network. Raises MesosActorError or OSError."""
+        return "net" in ExecContexts(self._work_dir).read(launch.container_id).confine.get("joined", ())
+
     def open_network(self, launch: LaunchContainer, pid: int) -> int:
         """Return a descriptor of the container's own network namespace. Raises MesosActorError or OSError."""
         if ExecContexts(self._work_dir).read(launch.container_id).confine:

@@ -111,25 +111,32 @@ class NetworkHost:
 
     def make_bridge(self, plan: Plan) -> bool:
         """Create the agent's bridge. Returns whether IP forwarding had to be enabled. Raises NetworkError."""
-        if other := overlap(plan.subnet, self._routes(), plan.bridge):
+        if other := overlap(plan.subnet, self._routes(), plan.prefix):
             raise NetworkError(
                 f"container_subnet: {plan.subnet} overlaps with the route {other} of this host: start the agent with "
                 "another --container-subnet"
             )
         self._batch(plan.bridge_lines(), "", "make the agent's bridge")
-        # Makes published ports reachable on 127.0.0.1. The rules block containers from other loopback services.
-        self._set(f"proc/sys/net/ipv4/conf/{plan.bridge}/route_localnet", "1")
+        self._route_loopback(plan.bridge)
         forwards = self.text("proc/sys/net/ipv4/ip_forward").strip() == "1"
         if not forwards:
             self._set("proc/sys/net/ipv4/ip_forward", "1")
         return not forwards
 
-    def attach(self, plan: Plan, number: int) -> None:
-        """Create a namespace and a veth pair that connects it to the bridge. Raises NetworkError."""
+    def _route_loopback(self, link: str) -> None:
+        """Make published ports reachable on 127.0.0.1. The rules block containers from other loopback services."""
+        self._set(f"proc/sys/net/ipv4/conf/{link}/route_localnet", "1")
+
+    def attach(self, plan: Plan, number: int, is_routed: bool = False) -> None:
+        """Create a namespace and a veth pair that connects it to the bridge, or to the host. Raises NetworkError."""
         name = plan.link(number)
         self._do(["ip", "netns", "add", name], "", "make a network namespace")
-        self._batch(plan.cable_lines(number), "", "connect the container with the bridge")
-        self._batch(plan.inside_lines(number), name, "give the container its address")
+        bridged = plan.cable_lines(number), plan.inside_lines(number)
+        outside, inside = plan.routed_lines(number) if is_routed else bridged
+        self._batch(outside, "", "connect the container with the bridge")
+        self._batch(inside, name, "give the container its address")
+        if is_routed:
+            self._route_loopback(name)
 
     def shape(self, plan: Plan, number: int, kilobits: int) -> None:
         """Limit both directions of a link from `attach`. Raises NetworkError."""

@@ -13,28 +13,51 @@ Mesos: isolators network/cni (with CNI's bridge and portmap plugins), network/po
 
 from __future__ import annotations
 
+import asyncio
 import re
 import threading
 import time
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
+from itertools import count
 from pathlib import Path
 
 import msgspec
 
 from mesos_actor.isolation.network.commands import NetworkError, NetworkHost
-from mesos_actor.isolation.network.plan import BANDWIDTH, FIRST, Endpoint, Plan, described, free_number, resolver
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
+from mesos_actor.isolation.network.plan import (
+    BANDWIDTH,
+    EXECUTOR_PORTS,
+    FIRST,
+    Endpoint,
+    Plan,
+    described,
+    free_number,
+    resolver,
+)
+from mesos_actor.isolation.network.rules import no_rules, rules
+from mesos_actor.isolation.pipeline.isolator import (
+    NETWORK_ISOLATOR,
+    BaseIsolator,
+    Contribution,
+    IsolatorContext,
+    IsolatorError,
+    Limitation,
+)
 from mesos_actor.isolation.pipeline.records import ContainerRecords
+from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.fair_bounds import is_full_for
-from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.ids import Address, ContainerId, host_of
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import PortMapping
+from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.validation.container import DOCKER
 from mesos_actor.protocol.validation.network import (
     BRIDGE,
     DEFAULT_SUBNET,
+    is_loopback,
     parse_subnet,
     ports_error,
     ports_text,
@@ -66,7 +89,7 @@ class NetworkIsolator(BaseIsolator):
     """Manages the bridge. `key` (8 hex digits) identifies the agent on its host. Raises InvalidInput for a bad
     subnet."""
 
-    name = "network"
+    name = NETWORK_ISOLATOR
 
     def __init__(self, work_dir: Path, key: str, subnet: str = DEFAULT_SUBNET, host: NetworkHost | None = None) -> None:
         try:
@@ -86,6 +109,11 @@ class NetworkIsolator(BaseIsolator):
         self._has_rules = False
         self._watch: IsolatorContext | None = None
         self._notes: deque[tuple[str, str, dict[str, str]]] = deque(maxlen=MAX_NOTES)
+        self._threads: Threads | None = None
+        self._closed = False
+        #: The ports that executors should have, as far as the thread has not published them yet. Only on the loop.
+        self._wanted: dict[ContainerId, ranges.Ranges] = {}
+        self._is_publishing = False
 
     def start(self, watch: IsolatorContext) -> None:
         """Raises OSError if the records directory is unusable."""
@@ -96,6 +124,11 @@ class NetworkIsolator(BaseIsolator):
         self._last = max((one.number for one in self._endpoints.values()), default=FIRST - 1)
         if missing := self._host.missing():
             watch.log("no_bridge_network", text=described(missing))
+
+    def close(self) -> None:
+        self._closed = True
+        if self._threads is not None:
+            self._threads.close()
 
     def slow(self, launch: LaunchContainer) -> bool:
         return _is_ours(launch)
@@ -116,6 +149,13 @@ class NetworkIsolator(BaseIsolator):
             raise IsolatorError("spawn", f"container: {problem}")
         if missing := self._host.missing():
             raise IsolatorError("spawn", described(missing))
+        agent = Address(launch.env.get(environment.AGENT_ADDRESS, ""))
+        if launch.replaces_host_network and launch.executor and is_loopback(host_of(agent)):
+            raise IsolatorError(
+                "spawn",
+                f"network: an executor on its team's network cannot reach this agent at {host_of(agent)}; let the "
+                "agent listen on another address of its host",
+            )
         try:
             with self._lock:
                 endpoint = self._allot(launch)
@@ -127,7 +167,9 @@ class NetworkIsolator(BaseIsolator):
         except OSError as error:
             raise IsolatorError("spawn", f"network: cannot write {error.filename}: {error.strerror}") from None
         env = {environment.CONTAINER_IP: endpoint.address}
-        if endpoint.ports:
+        if endpoint.has_all_ports and endpoint.ports:
+            env[environment.EXECUTOR_PORT] = str(endpoint.ports[0].host_port)
+        elif endpoint.ports:
             env[environment.PORTS] = ports_text(endpoint.ports)
         return Contribution(env=env)
 
@@ -159,14 +201,38 @@ class NetworkIsolator(BaseIsolator):
             container_id=launch.container_id,
             number=number,
             subnet=self._plan.subnet,
-            ports=spec.ports,
+            ports=self._executor_port(launch) if launch.replaces_host_network and launch.executor else spec.ports,
             group_container=group,
             team=launch.team,
-            made_ns=max(time.time_ns(), 1 + max((one.made_ns for one in self._endpoints.values()), default=0)),
+            team_number=self._team_number(launch, shared),
+            has_all_ports=launch.replaces_host_network,
+            port_ranges=launch.resources.ranges("ports") if launch.replaces_host_network else (),
+            made_ns=self._later_ns(),
         )
         self._records.write(endpoint.container_id, endpoint)
         self._endpoints[launch.container_id] = endpoint
         return endpoint
+
+    def _later_ns(self) -> int:
+        return max(time.time_ns(), 1 + max((one.made_ns for one in self._endpoints.values()), default=0))
+
+    def _team_number(self, launch: LaunchContainer, shared: int | None) -> int:
+        """The number that its group or its team has on this host, or else the lowest free one."""
+        if shared:
+            return next(one.team_number for one in self._endpoints.values() if one.number == shared)
+        numbers = {one.team: one.team_number for one in self._endpoints.values() if one.is_routed}
+        free = (number for number in count(1) if number not in numbers.values())
+        return (numbers.get(launch.team) or next(free)) if launch.has_rivals else 0
+
+    def _executor_port(self, launch: LaunchContainer) -> tuple[PortMapping]:
+        taken = ((mapping.host_port,) * 2 for one in self._endpoints.values() for mapping in one.ports)
+        free = ranges.subtract((EXECUTOR_PORTS,), ranges.canonical((*taken, *launch.closed_ports)))
+        if not free:
+            raise NetworkError(
+                f"no port from {EXECUTOR_PORTS[0]} to {EXECUTOR_PORTS[1]} is free for an executor: leave these out of "
+                "the agent's `ports` resources"
+            )
+        return (PortMapping(free[0][0], free[0][0]),)
 
     def _check_share(self, team: str) -> None:
         teams = {one.number: one.team for one in self._endpoints.values()}
@@ -174,7 +240,7 @@ class NetworkIsolator(BaseIsolator):
         if is_full_for(team, len(teams), places, teams.values()):
             raise NetworkError(
                 f"{len(teams)} of the bridge's {places} places are taken, and a team gets half of what the others "
-                "leave: wait for a container to end, or use the network host"
+                "leave: wait for a container to end"
             )
 
     def _make(self, endpoint: Endpoint) -> None:
@@ -182,11 +248,11 @@ class NetworkIsolator(BaseIsolator):
         if len(self._endpoints) == 1 or not self._host.has_link(plan.bridge):
             self._sweep(endpoint)
             self._host.remove_link(plan.bridge)
-            self._lay_bridge(plan, [one.number for one in self._endpoints.values() if one is not endpoint])
+            self._lay_bridge(plan, endpoint)
         if not self._is_shared(endpoint):
-            self._host.attach(plan, endpoint.number)
+            self._host.attach(plan, endpoint.number, endpoint.is_routed)
         self._has_rules = True  # even on failure: a command that timed out may have applied them
-        self._host.apply(plan.rules(self._endpoints.values()))
+        self._host.apply(rules(plan, self._endpoints.values()))
         text = resolver(self._host.text(RESOLVER), self._host.text(UPSTREAM))
         if text:
             path = self._records.write_beside(endpoint.container_id, RESOLVER_ENDING, text)
@@ -197,11 +263,12 @@ class NetworkIsolator(BaseIsolator):
     def _is_shared(self, endpoint: Endpoint) -> bool:
         return any(one.number == endpoint.number and one is not endpoint for one in self._endpoints.values())
 
-    def _lay_bridge(self, plan: Plan, numbers: Sequence[int]) -> None:
-        """Create the bridge and connect the veth links of `numbers` that still exist."""
+    def _lay_bridge(self, plan: Plan, new: Endpoint | None = None) -> None:
+        """Create the bridge and connect the veth links that belong to it and still exist."""
         if self._host.make_bridge(plan):
             self._note("forwarding_allowed", text="net.ipv4.ip_forward is 1 now, for containers of network bridge")
-        self._host.join(plan, numbers)
+        bridged = (one for one in self._endpoints.values() if one is not new and not one.is_routed)
+        self._host.join(plan, [one.number for one in bridged])
 
     def _sweep(self, newest: Endpoint) -> None:
         """Remove this agent's namespaces that have no record, which happens if its directory was emptied."""
@@ -213,6 +280,42 @@ class NetworkIsolator(BaseIsolator):
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         self._log_notes()
+
+    def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
+        """Publish the ports of an executor's present tasks, on a thread. A failure terminates the executor."""
+        if (endpoint := self._endpoints.get(container_id)) is not None and endpoint.has_all_ports:
+            self._wanted[container_id] = launch.resources.ranges("ports")
+            self._publish_soon()
+
+    def _publish_soon(self) -> None:
+        if self._wanted and not self._is_publishing:
+            self._threads = self._threads or Threads(asyncio.get_running_loop(), 1, "network", lambda: self._closed)
+            wanted, self._wanted, self._is_publishing = self._wanted, {}, True
+            self._threads.run(lambda: self._publish(wanted), self._on_published)
+
+    def _publish(self, wanted: dict[ContainerId, ranges.Ranges]) -> dict[ContainerId, str]:
+        """Returns the error for each container whose ports could not be changed."""
+        with self._lock:
+            changed = [
+                one for name, one in self._endpoints.items() if wanted.get(name, one.port_ranges) != one.port_ranges
+            ]
+            try:
+                for old in changed:
+                    new = msgspec.structs.replace(old, port_ranges=wanted[old.container_id], made_ns=self._later_ns())
+                    self._records.write(new.container_id, new)
+                    self._endpoints[new.container_id] = new
+                if changed:
+                    self._host.apply(rules(self._plan_of(changed[0]), self._endpoints.values()))
+            except (NetworkError, OSError) as error:
+                return {one.container_id: f"network: {error}" for one in changed}
+        return {}
+
+    def _on_published(self, errors: dict[ContainerId, str]) -> None:
+        assert self._watch is not None
+        for container_id, text in errors.items():
+            self._watch.limit(container_id, Limitation("update", text))
+        self._is_publishing = False
+        self._publish_soon()
 
     def cleanup(self, container_id: ContainerId) -> None:
         if container_id not in self._endpoints:
@@ -230,10 +333,10 @@ class NetworkIsolator(BaseIsolator):
         endpoint = self._endpoints[container_id]
         plan = self._plan_of(endpoint)
         rest = [one for one in self._endpoints.values() if one is not endpoint]
-        if rest and endpoint.ports:
-            self._host.apply(plan.rules(rest))
+        if rest and (endpoint.ports or endpoint.port_ranges):
+            self._host.apply(rules(plan, rest))
         elif not rest and self._has_rules:
-            self._host.apply(plan.no_rules())
+            self._host.apply(no_rules(plan))
             self._has_rules = False
         if not self._is_shared(endpoint):
             self._host.detach(plan, endpoint.number)
@@ -256,8 +359,8 @@ class NetworkIsolator(BaseIsolator):
         try:
             with self._lock:
                 if not self._host.has_link(plan.bridge):
-                    self._lay_bridge(plan, [one.number for one in self._endpoints.values()])
-                self._host.apply(plan.rules(self._endpoints.values()))
+                    self._lay_bridge(plan)
+                self._host.apply(rules(plan, self._endpoints.values()))
         except (NetworkError, OSError) as error:
             if self._watch is not None:
                 self._watch.log("network_not_restored", level="warning", text=str(error))

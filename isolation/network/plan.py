@@ -1,18 +1,19 @@
-"""Computes the names, addresses, links and rules of an agent's bridge network. Pure.
+"""Computes the names, addresses and links of an agent's bridge network. Pure.
 
     container                          host
     eth0 172.30.0.2/16  -- veth --  ma<key>-2 ┐
     eth0 172.30.0.3/16  -- veth --  ma<key>-3 ┴ bridge ma<key>-br 172.30.0.1/16  -- forwarded, masqueraded -->
+    eth0 172.30.0.4/32  -- veth --  ma<key>-4 172.30.0.1/32  -- forwarded, masqueraded -->
 
-Each agent has one bridge and one nftables table, named after its `key`, so agents on one host do not interfere. The
-table is always replaced whole in one transaction, independent of its previous content.
+Each agent has one bridge and one nftables table (rules.py), named after its `key`, so agents on one host do not
+interfere. A container of one of several teams is routed, as the third one above: it shares no link with another
+container, so all its packets pass the rules, and it can neither answer nor send ARP requests.
 
 A container's names and MAC address are derived from its IP address, so neighbour caches stay valid when an address is
 reused. The bridge has a fixed MAC address, because one inherited from its first port would change when that port is
 removed.
 
-Mesos: src/slave/containerizer/mesos/isolators/network/cni. The rules are those of CNI's bridge, portmap and firewall
-plugins (containernetworking/plugins, portmap/README.md), with one map in place of a chain for each container.
+Mesos: src/slave/containerizer/mesos/isolators/network/cni, with CNI's bridge and ptp plugins.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ import msgspec
 
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
+from mesos_actor.protocol.resources.ranges import Ranges
 from mesos_actor.protocol.validation.network import is_loopback
 
 GATEWAY = 1
@@ -33,6 +35,8 @@ INSIDE = "eth0"
 BANDWIDTH = "network_bandwidth"
 """The resource, in Mbit/s, that limits a bridged container's traffic in each direction."""
 MIN_BURST_BYTES, MAX_BURST_BYTES = 16 << 10, 1 << 30
+EXECUTOR_PORTS = (61_000, 65_535)
+"""An executor that is kept off the host's network gets one of these. They are above Linux's ephemeral range."""
 MAX_NAMESERVERS = 3
 """The C library's limit (resolv.conf(5), MAXNS)."""
 
@@ -47,11 +51,21 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """The agent's subnet at launch time."""
     ports: tuple[PortMapping, ...] = ()
     made_ns: int
-    """Creation time. A port is forwarded to its newest owner, since the previous one may not be cleaned up yet."""
+    """When it got its ports. A port is forwarded to its newest owner, as the previous one may not be cleaned up yet."""
     group_container: ContainerId = ContainerId("")
     """The endpoints of one task group have the same `number`, and so the same namespace."""
     team: str = ""
     """`LaunchContainer.team`; empty in the record of an older release."""
+    team_number: int = 0
+    """Among several teams, its team's number on this host, from 1. Otherwise 0."""
+    has_all_ports: bool = False
+    """`LaunchContainer.replaces_host_network`: `port_ranges` follows its `ports` resources."""
+    port_ranges: Ranges = ()
+    """Ports of the host that lead to the same ports of the container, for TCP and UDP."""
+
+    @property
+    def is_routed(self) -> bool:
+        return self.team_number > 0
 
     @property
     def address(self) -> str:
@@ -126,6 +140,19 @@ class Plan(msgspec.Struct, frozen=True):
             f"route add default via {self.address(GATEWAY)}",
         ]
 
+    def routed_lines(self, number: int) -> tuple[list[str], list[str]]:
+        """Commands for the host and for an existing namespace that join them without the bridge. Without ARP, a link
+        sends to its own MAC address, so both ends have the same."""
+        name, gateway, address = self.link(number), self.address(GATEWAY), self.address(number)
+
+        def end(link: str, own: str, peer: str) -> list[str]:
+            return [*self._quiet(link), f"address add {own} peer {peer} dev {link}", f"link set dev {link} arp off up"]
+
+        mac = f"address {_mac(address)}"
+        outside = [f"link add name {name} {mac} type veth peer name {INSIDE} {mac} netns {name}"]
+        inside = ["link set dev lo up", *end(INSIDE, address, gateway), f"route add default via {gateway}"]
+        return [*outside, *end(name, gateway, address)], inside
+
     # -- for `tc -batch -` --------------------------------------------------------------------------------------------
 
     def shaping_line(self, link: str, kilobits: int) -> str:
@@ -133,70 +160,10 @@ class Plan(msgspec.Struct, frozen=True):
         burst_bytes = min(max(MIN_BURST_BYTES, kilobits * 20 // 8), MAX_BURST_BYTES)
         return f"qdisc replace dev {link} root tbf rate {kilobits}kbit burst {burst_bytes} latency 50ms"
 
-    # -- for `nft -f -` -----------------------------------------------------------------------------------------------
-
-    def rules(self, endpoints: Iterable[Endpoint]) -> str:
-        """The nftables script that replaces the whole table.
-
-        A published port is forwarded (DNAT) from every host address, for external clients, the host and containers. The
-        container sees the real source address, except for the subnet and 127.0.0.1, which are masqueraded because
-        replies would bypass the host. Unsolicited traffic reaches the bridge only through published ports. Traffic from
-        the bridge is dropped if its source is outside the subnet or its destination is the host's loopback.
-        """
-        published = ", ".join(f"{key} : {target}" for key, target in _elements(endpoints))
-        elements = f"\n    elements = {{ {published} }}" if published else ""
-        bridge = f'"{self.bridge}"'
-        lead = "fib daddr type local dnat ip to meta l4proto . th dport map @published"
-        return f"""{self.no_rules()}table ip {self.table} {{
-  map published {{
-    type inet_proto . inet_service : ipv4_addr . inet_service{elements}
-  }}
-  chain guard {{
-    type filter hook prerouting priority -300; policy accept;
-    iifname {bridge} ip daddr 127.0.0.0/8 drop
-  }}
-  chain prerouting {{
-    type nat hook prerouting priority -100; policy accept;
-    {lead}
-  }}
-  chain output {{
-    type nat hook output priority -100; policy accept;
-    {lead}
-  }}
-  chain forward {{
-    type filter hook forward priority 0; policy accept;
-    iifname {bridge} ip saddr != {self.subnet} drop
-    oifname != {bridge} accept
-    iifname {bridge} accept
-    ct state established,related accept
-    ct status dnat accept
-    drop
-  }}
-  chain postrouting {{
-    type nat hook postrouting priority 100; policy accept;
-    ip saddr {self.subnet} oifname != {bridge} masquerade
-    ip saddr {{ {self.subnet}, 127.0.0.0/8 }} oifname {bridge} ct status dnat masquerade
-  }}
-}}
-"""
-
-    def no_rules(self) -> str:
-        """The nftables script that deletes the table, if it exists."""
-        return f"add table ip {self.table}\ndelete table ip {self.table}\n"
-
 
 def _mac(address: str) -> str:
     """A locally administered MAC address (IEEE 802: second bit of the first byte), unique in this network."""
     return "02:6d:" + ":".join(f"{byte:02x}" for byte in ipaddress.IPv4Address(address).packed)
-
-
-def _elements(endpoints: Iterable[Endpoint]) -> list[tuple[str, str]]:
-    found: dict[str, str] = {}
-    for endpoint in sorted(endpoints, key=lambda one: one.made_ns):
-        for mapping in endpoint.ports:
-            key = f"{mapping.protocol} . {mapping.host_port}"
-            found[key] = f"{endpoint.address} . {mapping.container_port}"
-    return list(found.items())
 
 
 def free_number(subnet: str, taken: Collection[int], last: int) -> int | None:
@@ -213,14 +180,14 @@ def free_number(subnet: str, taken: Collection[int], last: int) -> int | None:
 
 def overlap(subnet: str, routes: Iterable[tuple[str, str]], own: str) -> str:
     """Describe the host route (destination, device) that overlaps `subnet`; empty if there is none. Ignores the default
-    route and the routes of the device `own`."""
+    route and the routes of devices whose names start with `own`."""
     ours = ipaddress.IPv4Network(subnet)
     for destination, device in routes:
         try:
             network = ipaddress.IPv4Network(destination, strict=False)
         except ValueError:
             continue  # `default`
-        if network.prefixlen and device != own and network.overlaps(ours):
+        if network.prefixlen and not device.startswith(own) and network.overlaps(ours):
             return f"{destination} dev {device}" if device else destination
     return ""
 

@@ -40,6 +40,9 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
 from mesos_actor.protocol.messages.values import NO_LIMITS, Statistics
 
+NETWORK_ISOLATOR = "network"
+"""The name of the isolator that implements the network `bridge`."""
+
 
 class IsolatorError(MesosActorError):
     """An isolator cannot fulfil a request. `reason` is a ContainerFailed reason; the message gives the rejected request
@@ -258,6 +261,12 @@ class Isolation:
             )
 
     def _check_container(self, launch: LaunchContainer) -> None:
+        if launch.replaces_host_network and all(one.name != NETWORK_ISOLATOR for one in self._isolators):
+            raise IsolatorError(
+                "spawn",
+                "network: the access table keeps this task off the host's network, and this agent has no other; start "
+                "the agent as root, with --isolation cgroups",
+            )
         if launch.command.container is not None and not any(one.makes_containers for one in self._isolators):
             raise IsolatorError(
                 "spawn",

@@ -20,6 +20,8 @@ class AccessRule(Value, frozen=True):
     """The roles that frameworks may use, each with the roles below it."""
     rights: Few[Id[str]] = ()
     """Keys of `RIGHTS` in protocol/access.py."""
+    network: Id[str] = ""
+    """The network of tasks that ask for the host's: `host` or `bridge`. The first rule that names one decides."""
 
 
 class AccessTable(Value, frozen=True):

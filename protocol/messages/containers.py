@@ -51,6 +51,9 @@ class LaunchContainer(Message, frozen=True):
     """The team whose bounds and image cache apply (`Access.team_of`); empty if none do."""
     is_only_team: bool = False
     """Set if the access table has at most one team. Restrictions that only protect other teams are then left out."""
+    replaces_host_network: bool = False
+    """Set if the command asked for the host's network, and has `bridge` by the access table. All its `ports` resources
+    are then published under their own numbers."""
 
     @property
     def has_rivals(self) -> bool:

@@ -101,7 +101,7 @@ class KnowsTheRules(ClusterInvariant):
 
 
 class TasksRunAsGranted(KnowsTheRules):
-    """A container runs as a Unix user, and in a role and a team, that its framework's owner was given."""
+    """A container runs as a Unix user, and in a role, a team and a network, that its framework's owner was given."""
 
     name = "tasks-run-as-granted"
     looks_at = (*KnowsTheRules.looks_at, LaunchContainer)
@@ -120,6 +120,9 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} runs as {user!r}")
         if not (self.has_roles(owner, [entry.role], since) or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} runs in the role {entry.role!r}")
+        is_on_host = launch.command.container is None or launch.command.container.network == "host"
+        if is_on_host and all(_has_only_bridge(table, owner) for table in self.tables[since:]):
+            self.fail(f"a task of {owner!r} runs on the host's network")
         team = launch.team_name
         teams = {role.partition("/")[0] for rule in self.rules(owner, since) for role in rule.roles} - {"*"}
         is_own = team == f"principal {owner}" or team in teams
@@ -127,6 +130,10 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} has the bounds and images of the team {team!r}")
         if launch.is_only_team and all(len(_top_roles(table)) > 1 for table in self.tables if table.enforced):
             self.fail(f"a task of {owner!r} runs as that of the only team")
+
+
+def _has_only_bridge(table: AccessTable, principal: str) -> bool:
+    return {rule.network for rule in table.rules if principal in (rule.name, *rule.members)} - {""} == {"bridge"}
 
 
 def _top_roles(table: AccessTable) -> set[str]:

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from urllib.error import URLError
 from urllib.request import urlopen
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
+from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
@@ -32,6 +36,7 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench
+from tests.isolation.network.test_isolator import Log, of_team
 
 pytestmark = [pytest.mark.cgroup, pytest.mark.whole_kernel]
 
@@ -52,13 +57,13 @@ def inside(namespace: str, script: str) -> str:
     return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
 
 
-def datagrams_at(namespace: str, port: int) -> socket.socket:
+def socket_at(namespace: str, port: int = 0, kind: int = socket.SOCK_DGRAM) -> socket.socket:
     """A socket of ours that stands in another network namespace: only the thread that made it was there."""
 
     def make() -> socket.socket:
         with Path(f"/run/netns/{namespace}").open("rb") as file:
             linux_calls.setns(file.fileno(), linux_calls.CLONE_NEWNET)
-        made = socket.socket(type=socket.SOCK_DGRAM)
+        made = socket.socket(type=kind)
         made.settimeout(20)
         made.bind(("", port))
         return made
@@ -73,7 +78,7 @@ class NetworkBench(RealBench):
     def __init__(self, work_dir: Path) -> None:
         self.serial = 0
         # The kernel loads them by itself, one after the other, which takes 15 s in the emulated machine.
-        do("modprobe -a bridge veth nf_tables nft_chain_nat nft_nat nft_masq nft_fib_ipv4 nft_ct")
+        do("modprobe -a bridge veth nf_tables nft_chain_nat nft_nat nft_masq nft_fib_ipv4 nft_ct nft_limit")
         do("ip link set lo up")
         do("ip netns add outside")
         do("ip link add wire type veth peer name eth0 netns outside")
@@ -181,7 +186,7 @@ def test_containers_reach_each_other_and_are_reached_by_their_ports_alone(bench:
     name = f"{bench.prefix}2"
     assert inside(name, f"{GET.format(20)}; get {HOST} 31000") == "one\n"
     # Datagrams.
-    with datagrams_at(name, 9000) as service, socket.socket(type=socket.SOCK_DGRAM) as client_socket:
+    with socket_at(name, 9000) as service, socket.socket(type=socket.SOCK_DGRAM) as client_socket:
         client_socket.settimeout(20)
         client_socket.sendto(b"question", (HOST, 31_001))
         question, sender = service.recvfrom(100)
@@ -219,3 +224,47 @@ def test_network_survives_its_agent_and_leftovers_go(bench: NetworkBench) -> Non
     assert "'host_port' 32000 is not among the 'ports' resources" in bench.expect(ContainerFailed, refused).text
     bench.end(kept, another)
     bench.until(lambda: bench.left() == [], f"nothing is left: {bench.left()}")
+
+
+def test_teams_reach_only_their_own_containers_and_published_ports(bench: NetworkBench, tmp_path: Path) -> None:
+    """A datagram that must not arrive is followed by one that must, so nothing waits for a timeout."""
+    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/24")
+    isolator.start(Log())
+    ports = Resources.parse("ports:[31005-31006]")
+    launches = [replace(of_team("a", "ads"), resources=ports), of_team("b", "ads"), of_team("c", "lab")]
+    with ExitStack() as stack:
+        for one in launches:
+            stack.callback(isolator.cleanup, one.container_id)
+            isolator.prepare(one, "")
+        private, published = (stack.enter_context(socket_at("ma0123abcd-2", port)) for port in (9_000, 31_005))
+        mate, rival, forger = (stack.enter_context(socket_at(f"ma0123abcd-{number}")) for number in (3, 4, 4))
+        outside = stack.enter_context(socket_at("outside", 9_000))
+        root, loopback = (stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(2))
+        os.seteuid(65_534)
+        try:
+            user = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        finally:
+            os.seteuid(0)
+
+        address = ("172.29.0.2", 9_000)
+        rival.sendto(b"rival", address)
+        forger.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+        source = (socket.SOL_IP, 8, bytes(4) + socket.inet_aton("172.29.0.3") + bytes(4))  # IP_PKTINFO
+        forger.sendmsg([b"forger"], [source], 0, address)
+        with pytest.raises(PermissionError):
+            user.sendto(b"user", address)
+        mate.sendto(b"mate", address)
+        root.sendto(b"root", address)
+        assert {private.recv(99), private.recv(99)} == {b"mate", b"root"}
+
+        for client, host in ((rival, HOST), (outside, HOST), (user, HOST), (loopback, "127.0.0.1"), (private, HOST)):
+            client.sendto(b"question", (host, 31_005))
+            published.sendto(*published.recvfrom(99))
+            assert client.recvfrom(99) == (b"question", (host, 31_005))
+
+        for client, first in ((mate, 1_024), (rival, 8_960)):
+            client.sendto(b"question", (OUTSIDE, 9_000))
+            _, sender = outside.recvfrom(99)
+            outside.sendto(b"answer", sender)
+            assert (client.recv(99), sender[0], first <= sender[1] < first + 7_936) == (b"answer", HOST, True)
+    assert bench.left() == []

@@ -61,6 +61,19 @@ def launch(name: ContainerId, *ports: PortMapping, **fields: Any) -> LaunchConta
     return LaunchContainer(name, FrameworkId("f"), Command(("x",), container=spec), resources)
 
 
+def of_team(name: str, team: str, ports: str = "", is_executor: bool = False) -> LaunchContainer:
+    """A container that asked for the host's network, among several teams."""
+    return replace(
+        launch(ContainerId(name)),
+        resources=Resources.parse(f"cpus:1;ports:[{ports}]" if ports else "cpus:1"),
+        env={"MESOS_ACTOR_AGENT": "tcp://10.0.0.2:5051/agent"},
+        executor=is_executor,
+        private=True,
+        team_name=team,
+        replaces_host_network=True,
+    )
+
+
 def refused(isolator: NetworkIsolator, wanted: LaunchContainer) -> str:
     """As all isolators together refuse it: what was made is taken back."""
     with pytest.raises(IsolatorError) as caught:

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.isolation.network.plan import FIRST, Endpoint, Plan, described, free_number, overlap, resolver
+from mesos_actor.isolation.network.rules import no_rules, rules
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
 
@@ -48,12 +49,12 @@ def test_links_are_made_in_their_order() -> None:
 def test_published_ports_are_one_map_and_the_last_owner_has_them() -> None:
     old = endpoint(2, PortMapping(31_000, 80), PortMapping(31_001, 53, "udp"), made_ns=1)
     new = endpoint(3, PortMapping(31_000, 8080), made_ns=2)
-    rules = PLAN.rules([new, old])
+    table = rules(PLAN, [new, old])
 
-    assert "elements = { tcp . 31000 : 172.30.0.3 . 8080, udp . 31001 : 172.30.0.2 . 53 }" in rules
-    assert rules.startswith("add table ip mesos_actor_0123abcd\ndelete table ip mesos_actor_0123abcd\ntable ip ")
-    assert "elements" not in PLAN.rules([endpoint(2)])
-    assert PLAN.no_rules() == "add table ip mesos_actor_0123abcd\ndelete table ip mesos_actor_0123abcd\n"
+    assert "elements = { tcp . 31000 : 172.30.0.3 . 8080, udp . 31001 : 172.30.0.2 . 53 }" in table
+    assert table.startswith("add table ip mesos_actor_0123abcd\ndelete table ip mesos_actor_0123abcd\ntable ip ")
+    assert "elements" not in rules(PLAN, [endpoint(2)])
+    assert no_rules(PLAN) == "add table ip mesos_actor_0123abcd\ndelete table ip mesos_actor_0123abcd\n"
 
 
 def test_addresses_go_round() -> None:
@@ -71,10 +72,10 @@ def test_every_free_address_is_found_and_no_other(taken: set[int], last: int) ->
 
 
 def test_subnet_of_somebody_else_is_seen() -> None:
-    routes = [("default", "eth0"), ("0.0.0.0/0", "eth0"), ("172.30.0.0/16", PLAN.bridge), ("172.30.5.0/24", "vpn0")]
-    assert overlap(PLAN.subnet, routes, PLAN.bridge) == "172.30.5.0/24 dev vpn0"
-    assert overlap(PLAN.subnet, [*routes[:3], ("172.31.0.1", "")], PLAN.bridge) == ""
-    assert overlap(PLAN.subnet, [("172.30.9.9", "")], PLAN.bridge) == "172.30.9.9"
+    routes = [("default", "eth0"), ("0.0.0.0/0", "eth0"), ("172.30.0.0/16", PLAN.prefix), ("172.30.5.0/24", "vpn0")]
+    assert overlap(PLAN.subnet, routes, PLAN.prefix) == "172.30.5.0/24 dev vpn0"
+    assert overlap(PLAN.subnet, [*routes[:3], ("172.31.0.1", "")], PLAN.prefix) == ""
+    assert overlap(PLAN.subnet, [("172.30.9.9", "")], PLAN.prefix) == "172.30.9.9"
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ from tests.simulation.workloads import One, Worker, worker
 
 RULES = (
     rule("@ads", members="alice bob", users="ads", roles="ads"),
-    rule("@web", members="wendy", users="web", roles="web"),
+    replace(rule("@web", members="wendy", users="web", roles="web"), network="bridge"),
     rule("intruder", users="lab", roles="lab"),
     rule("olga", rights="view kill hosts audit"),
 )
@@ -144,6 +144,7 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
     [
         (Access, "may_run_as", lambda *_: True, "tasks-run-as-granted: .* as"),
         (Access, "may_use_role", lambda *_: True, "tasks-run-as-granted: .* role"),
+        (Access, "is_kept_off_host_network", lambda *_: False, "tasks-run-as-granted: .* host's network"),
         (Viewer, "sees", lambda *_: True, "teams-see-only-their-own"),
         (client_requests, "may_see", lambda *_: True, "teams-see-only-their-own"),
         (Access, "team_of", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),

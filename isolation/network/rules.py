@@ -1,0 +1,153 @@
+"""Computes the nftables table of an agent's bridge network. Pure.
+
+The table is always replaced whole in one transaction, independent of its previous content. The rules are those of CNI's
+bridge, ptp, portmap and firewall plugins (containernetworking/plugins, portmap/README.md), with maps in place of a
+chain for each container.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from mesos_actor.isolation.network.plan import Endpoint, Plan
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.validation.network import MAX_PORT
+
+NEW_CONNECTIONS_PER_S, NEW_CONNECTIONS_BURST = 5_000, 1_000
+"""For one team on one host. The host tracks a closed connection for two minutes, in a table that all teams share."""
+SOURCE_PORTS = (1_024, 32_767)
+"""The ports that teams' connections get when they leave the host: those below Linux's default ephemeral range."""
+MIN_SOURCE_PARTS = 4
+"""SOURCE_PORTS is divided into at least this many parts, so that a new team finds an unused one."""
+
+
+def no_rules(plan: Plan) -> str:
+    """The nftables script that deletes the table, if it exists."""
+    return f"add table ip {plan.table}\ndelete table ip {plan.table}\n"
+
+
+def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
+    """The nftables script that replaces the whole table.
+
+    A published port is forwarded (DNAT) from every host address, for external clients, the host and containers. The
+    container sees the real source address, except for the subnet and 127.0.0.1, which are masqueraded because replies
+    would bypass the host. Other ports of a container are open only to the host and to the containers of its team; if it
+    is routed, only to root on the host. Traffic from a container is dropped if its source address is wrong or its
+    destination is the host's loopback.
+    """
+    ours, bridge = f'"{plan.prefix}*"', f'"{plan.bridge}"'
+    published, port_ranges = _forwarded(endpoints)
+    addresses = {f'"{plan.link(one.number)}"': one.address for one in endpoints if one.is_routed}
+    sets, limits, within, sources = _team_lines(plan, endpoints)
+    lead = (
+        "fib daddr type local dnat ip to meta l4proto . th dport map @published\n"
+        "    meta l4proto { tcp, udp } fib daddr type local dnat ip to th dport map @ranges"
+    )
+    return f"""{no_rules(plan)}table ip {plan.table} {{
+  map published {{
+    type inet_proto . inet_service : ipv4_addr . inet_service{_elements(published)}
+  }}
+  map ranges {{
+    type inet_service : ipv4_addr; flags interval{_elements(port_ranges)}
+  }}
+  set routed {{
+    type ifname{_elements(addresses)}
+  }}
+  set addresses {{
+    type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
+  }}{sets}
+  chain guard {{
+    type filter hook prerouting priority -300; policy accept;
+    iifname {ours} ip daddr 127.0.0.0/8 drop
+    iifname @routed iifname . ip saddr != @addresses drop
+  }}
+  chain limits {{
+    type filter hook prerouting priority -150; policy accept;
+    ct status confirmed accept{limits}
+  }}
+  chain prerouting {{
+    type nat hook prerouting priority -100; policy accept;
+    {lead}
+  }}
+  chain output {{
+    type nat hook output priority -100; policy accept;
+    {lead}
+  }}
+  chain from_host {{
+    type filter hook output priority 0; policy accept;
+    oifname != @routed accept
+    ct state established,related accept
+    ct status dnat accept
+    meta skuid 0 accept
+    drop
+  }}
+  chain forward {{
+    type filter hook forward priority 0; policy accept;
+    iifname {bridge} ip saddr != {plan.subnet} drop
+    ct state established,related accept
+    ct status dnat accept{within}
+    iifname @routed ip daddr {plan.subnet} drop
+    oifname != {ours} accept
+    iifname {bridge} oifname {bridge} accept
+    drop
+  }}
+  chain translate {{{sources}
+    masquerade
+  }}
+  chain postrouting {{
+    type nat hook postrouting priority 100; policy accept;
+    ip saddr {plan.subnet} oifname != {ours} goto translate
+    ip saddr {{ {plan.subnet}, 127.0.0.0/8 }} oifname {ours} ct status dnat goto translate
+  }}
+}}
+"""
+
+
+def _team_lines(plan: Plan, endpoints: Iterable[Endpoint]) -> tuple[str, str, str, str]:
+    """For all teams with routed containers: their sets, and their rules in the chains limits, forward and translate."""
+    teams: dict[int, dict[str, None]] = {}
+    for one in endpoints:
+        if one.is_routed:
+            teams.setdefault(one.team_number, {})[one.address] = None
+    sets = limits = within = sources = ""
+    for number, addresses in sorted(teams.items()):
+        name = f"team{number}"
+        first, last = source_ports(number, max(teams))
+        rate = f"{NEW_CONNECTIONS_PER_S}/second burst {NEW_CONNECTIONS_BURST} packets"
+        sets += f"\n  set {name} {{\n    type ipv4_addr{_elements(addresses)}\n  }}"
+        limits += f"\n    iifname @routed ip saddr @{name} limit rate over {rate} drop"
+        within += f"\n    iifname @routed ip saddr @{name} ip daddr @{name} accept"
+        sources += f"\n    ip saddr @{name} meta l4proto {{ tcp, udp }} masquerade to :{first}-{last}"
+    return sets, limits, within, sources
+
+
+def source_ports(team_number: int, highest: int) -> ranges.Range:
+    """A team's part of SOURCE_PORTS, on a host whose teams have numbers from 1 to `highest`."""
+    width = (SOURCE_PORTS[1] - SOURCE_PORTS[0] + 1) // max(MIN_SOURCE_PARTS, highest)
+    first = SOURCE_PORTS[0] + (team_number - 1) * width
+    return first, first + width - 1
+
+
+def _forwarded(endpoints: Iterable[Endpoint]) -> tuple[list[str], list[str]]:
+    """The elements of the maps `published` and `ranges`. A port that several endpoints have leads to the newest."""
+    published: dict[str, str] = {}
+    port_ranges: list[str] = []
+    taken: ranges.Ranges = ()
+    for one in sorted(endpoints, key=lambda one: -one.made_ns):
+        for mapping in one.ports:
+            if not ranges.contains(taken, ((mapping.host_port, mapping.host_port),)):
+                target = f"{one.address} . {mapping.container_port}"
+                published.setdefault(f"{mapping.protocol} . {mapping.host_port}", target)
+        if own := one.port_ranges and ranges.subtract(ranges.intersect(one.port_ranges, ((1, MAX_PORT),)), taken):
+            port_ranges += _range_elements(own, one.address)
+            taken = ranges.union(taken, own)
+    return [f"{key} : {target}" for key, target in published.items()], port_ranges
+
+
+def _range_elements(ports: ranges.Ranges, address: str) -> Iterator[str]:
+    return (f"{first}-{last} : {address}" if first < last else f"{first} : {address}" for first, last in ports)
+
+
+def _elements(items: Iterable[str]) -> str:
+    text = ", ".join(items)
+    return f"\n    elements = {{ {text} }}" if text else ""

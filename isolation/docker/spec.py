@@ -100,6 +100,18 @@ def volume_error(volume: Volume, roots: Iterable[str]) -> str | None:
     return f"volume: this agent lets tasks use {allowed}, not {path!r}"
 
 
+def _check_network(launch: LaunchContainer, spec: ContainerSpec) -> None:
+    if launch.replaces_host_network:
+        raise CommandError(
+            "network: the access table keeps this task off the host's network; in Docker Engine, set the network "
+            "'bridge' and publish its ports, or use the type 'linux'"
+        )
+    if launch.command.group_volumes or (launch.group_container and spec.network == "bridge"):
+        raise CommandError("container: Docker Engine shares no network or volume in a task group; use the type 'linux'")
+    if problem := published_error(spec, launch.resources):
+        raise CommandError(f"container: {problem}")
+
+
 def create_parameters(
     launch: LaunchContainer,
     image: str,
@@ -113,15 +125,7 @@ def create_parameters(
     """Build the ContainerCreate body. `pids_limit`: the default process limit. `disk`: the device node of the sandbox's
     disk. Raises CommandError."""
     command, spec = launch.command, spec_of(launch.command)
-    if launch.replaces_host_network:
-        raise CommandError(
-            "network: the access table keeps this task off the host's network; in Docker Engine, set the network "
-            "'bridge' and publish its ports, or use the type 'linux'"
-        )
-    if command.group_volumes or (launch.group_container and spec.network == "bridge"):
-        raise CommandError("container: Docker Engine shares no network or volume in a task group; use the type 'linux'")
-    if problem := published_error(spec, launch.resources):
-        raise CommandError(f"container: {problem}")
+    _check_network(launch, spec)
     env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}
     if launch.secrets:
         env |= secret_variables(launch) | {environment.SECRETS: SECRETS_INSIDE}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.actors.access.agent_access import with_team_defaults
 from mesos_actor.actors.settings import AgentSettings
@@ -224,3 +225,17 @@ def test_a_team_is_a_top_level_role(principal: str, role: str, team: str) -> Non
 
     assert Access(AccessTable(rules, True)).team_of(principal, role) == team
     assert Access().team_of(principal, role) == ""
+
+
+def test_the_first_rule_that_names_a_network_decides() -> None:
+    rules = (
+        replace(rule("@all", members="alice bob carl"), network="bridge"),
+        replace(rule("@hpc", members="carl dora"), network="host"),
+        replace(rule("bob"), network="host"),
+        rule("alice", roles="ads"),
+    )
+    access = Access(changed_table(AccessTable(), rules, (), True))
+    assert list(filter(access.is_kept_off_host_network, ("alice", "bob", "carl", "dora", "eve"))) == ["alice", "carl"]
+    assert not Access(replace(access.table, enforced=False)).is_kept_off_host_network("alice")
+    with pytest.raises(InvalidInput, match="network: 'own' is not one of host, bridge"):
+        changed_table(AccessTable(), [replace(rule("bob"), network="own")], (), True)

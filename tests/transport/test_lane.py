@@ -117,6 +117,20 @@ def test_ports_in_use_are_skipped() -> None:
         asyncio.run(main(taken.getsockname()[1]))
 
 
+def test_on_a_teams_network_a_worker_has_the_agents_address_and_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        key = LaneDialer(1_000).key
+        with pytest.raises(OSError, match=f"only port {port}"):
+            LaneListener("192.0.2.1", [1], key, 1_000, print)
+        with closing(LaneListener("192.0.2.1", [0], key, 1_000, print)) as worker:
+            assert worker.endpoint == f"tcp://192.0.2.1:{port}"
+
+    with socket.create_server(("", 0)) as free:
+        port = free.getsockname()[1]
+    monkeypatch.setenv("MESOS_ACTOR_EXECUTOR_PORT", str(port))
+    asyncio.run(main())
+
+
 def test_a_shared_listener_answers_more_clients_than_it_admits_strangers(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         public, secret = (key.decode() for key in zmq.curve_keypair())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import shutil
 import socket
 import ssl
@@ -29,7 +30,10 @@ from mesos_actor.isolation.checks.network import (
 )
 from mesos_actor.isolation.checks.port import Outcome
 from mesos_actor.isolation.checks.probers import checks_port
+from mesos_actor.isolation.checks.sockets import TaskSockets
 from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.pipeline.exec_contexts import ExecContext, ExecContexts
+from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import ContainerId, Principal
 from mesos_actor.protocol.messages.check_values import HEALTH, Check
 from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck
@@ -62,6 +66,14 @@ def probe(check: Check, pid: int = 0) -> Outcome:
                 time.sleep(0.005)
     outcome: Outcome = end.value.value
     return outcome
+
+
+def test_a_task_that_was_kept_off_the_hosts_network_is_never_probed_there(tmp_path: Path) -> None:
+    launch = LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources())
+    ExecContexts(tmp_path).write(launch.container_id, ExecContext(confine={"joined": {"net": "/run/netns/c"}}))
+    sockets = TaskSockets(StartCheck(launch, os.getpid(), HEALTH, Check("tcp", port=1)), Targets(tmp_path, False))
+    with pytest.raises(Unavailable, match="in the task's network"):
+        next(sockets.take())
 
 
 @contextlib.contextmanager

@@ -46,6 +46,8 @@ def test_an_agent_names_what_its_host_lacks(tmp_path: Path) -> None:
         "docker",
     }
     (neighbours := tmp_path / "net/ipv4/neigh/default").mkdir(parents=True)
+    (tmp_path / "net/netfilter").mkdir()
     for value, is_low in ((1_024, True), (1 << 22, False)):
+        (tmp_path / "net/netfilter/nf_conntrack_max").write_text(f"{value}\n")
         (neighbours / "gc_thresh3").write_text(f"{value}\n")
-        assert ("neighbours" in lacking(4_096, "cgroups")) == is_low
+        assert {name in lacking(4_096, "cgroups") for name in ("neighbours", "conntrack")} == {is_low}

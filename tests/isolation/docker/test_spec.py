@@ -131,6 +131,13 @@ def test_what_cannot_be(command: Command, text: str) -> None:
         parameters(command)
 
 
+def test_a_task_that_is_kept_off_the_hosts_network_must_name_another() -> None:
+    command = Command(("x",), container=ContainerSpec("app", network="bridge"))
+    launch = LaunchContainer(A, FrameworkId("f"), command, Resources(), replaces_host_network=True)
+    with pytest.raises(CommandError, match="set the network 'bridge' and publish its ports"):
+        create_parameters(launch, "app:1", "/w/sandbox", "key", {})
+
+
 def test_volumes_are_the_operators_decision() -> None:
     for path, allowed in (("/srv", True), ("/srv/x", True), ("/srvx", False), ("/", False)):
         assert (volume_error(Volume(path, "/d"), ["/srv"]) is None) == allowed

@@ -94,7 +94,7 @@ def test_a_launch_that_cannot_have_its_teams_network_fails(host: PretendedNetwor
 
 @given(st.lists(st.tuples(st.sets(st.integers(1, 9)), st.booleans()), max_size=5))
 def test_a_port_leads_to_its_newest_owner(owners: list[tuple[set[int], bool]]) -> None:
-    endpoints, expected = [], {}
+    endpoints, expected = list[Endpoint](), dict[int, str]()
     for number, (ports, has_all) in enumerate(owners, 2):
         one = Endpoint(container_id=A, number=number, subnet=SUBNET, made_ns=number)
         if has_all:

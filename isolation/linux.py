@@ -26,6 +26,7 @@ from mesos_actor.isolation.images.garbage import TEAM_DISK_SHARE
 from mesos_actor.isolation.launcher.client import IDLE_S
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.port_filter import PortsIsolator
+from mesos_actor.isolation.network.rules_watch import RulesWatch
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
 from mesos_actor.isolation.pipeline.isolator import Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
@@ -80,7 +81,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         isolators.append(DevicesIsolator(lambda one: tree.of(one).directory, work_dir / "gpus", gpus=discover()))
         isolators.append(PortsIsolator(lambda one: tree.of(one).directory))
         network = NetworkIsolator(work_dir, name[-_DIGEST_CHARACTERS:], config.container_subnet)
-        isolators.append(network)
+        isolators += (network, RulesWatch(network.restore_rules))
         joined = network.joined
     root = RootIsolator(
         config.work_dir,

@@ -162,7 +162,9 @@ class ContainerThread:
                 self.cancelled,
                 rights,
                 launch.resources.disk_bytes(),
-                self._options.sources._replace(private=launch.private, has_rivals=launch.has_rivals),
+                self._options.sources._replace(
+                    private=launch.private, has_rivals=launch.has_rivals, avoids_loopback=launch.avoids_loopback
+                ),
                 launch.principal,
             )
 

@@ -89,6 +89,10 @@ class NetworkHost:
         except OSError:
             return False
 
+    def has_rules(self, plan: Plan) -> bool:
+        """Whether the agent's table exists and has not been flushed. Raises NetworkError."""
+        return " drop" in self._run(["nft", "list", "chain", "ip", plan.table, "guard"], "").out
+
     def namespace_path(self, name: str) -> str:
         return str(self._root / NAMESPACES / name)
 

@@ -365,6 +365,17 @@ class NetworkIsolator(BaseIsolator):
             if self._watch is not None:
                 self._watch.log("network_not_restored", level="warning", text=str(error))
 
+    def restore_rules(self) -> bool:
+        """Write the table again if it has lost its rules, and return whether it had. Blocks. Raises NetworkError."""
+        if not self._has_rules or self._host.has_rules(self._plan):
+            return False
+        with self._lock:
+            endpoints = tuple(self._endpoints.values())
+            if not (endpoints and self._has_rules) or self._host.has_rules(self._plan):  # it has changed meanwhile
+                return False
+            self._host.apply(rules(self._plan_of(endpoints[0]), endpoints))
+        return True
+
     def _plan_of(self, endpoint: Endpoint) -> Plan:
         """The plan at the time of the container's launch; the agent's subnet may have changed since."""
         return msgspec.structs.replace(self._plan, subnet=endpoint.subnet)

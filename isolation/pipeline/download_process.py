@@ -6,12 +6,16 @@ A process, unlike a thread, can be ended while a server or a name lookup hangs, 
 from __future__ import annotations
 
 import http.client
+import ipaddress
 import os
+import re
 import ssl
+import sys
 import time
 import urllib.error
 import urllib.request
-from typing import IO
+from functools import partial
+from typing import IO, Any
 
 from mesos_actor.isolation.pipeline.helper_process import Failed, answer, order_of
 
@@ -37,6 +41,24 @@ class _SchemeGuard(urllib.request.BaseHandler):
         if scheme not in self._allowed:
             raise Failed(f"the server redirects to a less secure protocol, {scheme}; name the final URL")
         self._allowed = {scheme, "https"}
+
+
+def refuse_loopback(proxy_ports: set[int], event: str, arguments: tuple[Any, ...]) -> None:
+    """An audit hook (PEP 578) that raises Failed before a connection to the host's loopback, except to a proxy's port.
+    It sees the resolved address, so it also covers names and redirects."""
+    if event == "socket.connect":
+        host, port, *_ = arguments[1]
+        address = ipaddress.ip_address(host)
+        address = getattr(address, "ipv4_mapped", None) or address
+        if (address.is_loopback or address.is_unspecified) and port not in proxy_ports:
+            raise Failed(
+                f"{host} is the host's loopback, and the task is not on the host's network; use another address"
+            )
+
+
+def _proxy_ports() -> set[int]:
+    urls = (url for scheme, url in urllib.request.getproxies().items() if scheme != "no")
+    return {int(found[1]) for url in urls if (found := re.search(r":(\d+)/?$", url))}
 
 
 def download(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl.SSLContext | None = None) -> None:
@@ -82,6 +104,8 @@ def main() -> None:
     """Entry point of the helper process."""
     order = order_of()
     os.environ.update(order["environment"])
+    if order["avoids_loopback"]:
+        sys.addaudithook(partial(refuse_loopback, _proxy_ports()))
     tls = None
     if order["user"] is not None:  # who may be unable to read the agent's modules and SSL_CERT_FILE
         "".encode("idna")

@@ -12,7 +12,7 @@ import os
 import shutil
 import threading
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from io import BufferedRandom, BufferedReader
 from pathlib import Path
 from weakref import WeakValueDictionary
@@ -71,12 +71,14 @@ class Downloads:
         cancelled: threading.Event,
         principal: str = "",
         user: User = None,
+        avoids_loopback: bool = False,
     ) -> Opened:
         """Return the verified content of `uri`, from the cache or downloaded to the file system of `sandbox`. Blocks.
-        Concurrent requests for a cacheable file share one download, which connects as `user`.
-        Raises FetchError, OSError."""
+        Concurrent requests for a cacheable file share one download, which connects as `user`, and with
+        `avoids_loopback` not to the host's loopback. Raises FetchError, OSError."""
+        access = {"user": user, "avoids_loopback": avoids_loopback}
         if not uri.cache:
-            return self._download(uri, sandbox, max_bytes, cancelled, user)
+            return self._download(uri, sandbox, max_bytes, cancelled, access)
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
         limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(sandbox).total // DISK_SHARE)
         with self._claim(key, cancelled):
@@ -85,7 +87,7 @@ class Downloads:
                 if key in self._entries:
                     self._entries[key] = self._entries.pop(key)
                     return _reopened(self._entries[key][0])
-            file = self._download(uri, sandbox, max_bytes, cancelled, user)
+            file = self._download(uri, sandbox, max_bytes, cancelled, access)
             if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:
                     self._entries[key] = os.dup(file.fileno()), size_bytes
@@ -116,13 +118,15 @@ class Downloads:
                 self._claimed.remove(key)
                 self._changed.notify_all()
 
-    def _download(self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event, user: User) -> Opened:
+    def _download(
+        self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event, access: Mapping[str, object]
+    ) -> Opened:
         import tempfile  # most agents never download
 
         order = {
             "url": uri.path,
             "max_bytes": max_bytes,
-            "user": user,
+            **access,
             "stall_s": self.settings.fetcher_stall_timeout_ms / 1_000,
             "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
         }

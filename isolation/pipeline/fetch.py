@@ -111,6 +111,8 @@ class Sources(NamedTuple):
     """Whether each fetched entry counts at least ENTRY_BYTES."""
     has_rivals: bool = False
     """Whether downloads connect as the task's user, so that the host's firewall can tell teams apart."""
+    avoids_loopback: bool = False
+    """Whether downloads may not connect to the host's loopback, which the task itself cannot reach."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
@@ -228,7 +230,9 @@ def fetch(
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
                     user = _user_of(owner) if sources.has_rivals else None
-                    source = sources.downloads.open(uri, Path(sandbox), target.left_bytes, cancelled, principal, user)
+                    source = sources.downloads.open(
+                        uri, Path(sandbox), target.left_bytes, cancelled, principal, user, sources.avoids_loopback
+                    )
                 else:
                     name, source = _open_local(uri, PrivateReader(reader, sources.hidden) if sources.private else None)
                 with source:

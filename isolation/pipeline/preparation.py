@@ -139,7 +139,10 @@ class Preparation:
                 if (reader := host_identity(launch)) is not None:
                     rights = (reader.user_id, min(reader.groups), reader)
                 sources = self._sources._replace(
-                    private=launch.private, is_of_a_team=launch.is_of_a_team, has_rivals=launch.has_rivals
+                    private=launch.private,
+                    is_of_a_team=launch.is_of_a_team,
+                    has_rivals=launch.has_rivals,
+                    avoids_loopback=launch.avoids_loopback,
                 )
                 fetch(launch.command.uris, sandbox.path, cancelled, rights, disk_bytes, sources, launch.principal)
             if cancelled.is_set():

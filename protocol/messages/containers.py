@@ -61,6 +61,11 @@ class LaunchContainer(Message, frozen=True):
         return bool(self.team_name) and not self.is_only_team
 
     @property
+    def avoids_loopback(self) -> bool:
+        """Whether it belongs to one of several teams and cannot reach the host's loopback. Nor may its downloads."""
+        return self.has_rivals and self.command.container is not None and self.command.container.network != "host"
+
+    @property
     def is_of_a_team(self) -> bool:
         """Whether the access table restricts the container."""
         return self.private and not self.prefers_private

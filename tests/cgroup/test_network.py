@@ -236,6 +236,8 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
         for one in launches:
             stack.callback(isolator.cleanup, one.container_id)
             isolator.prepare(one, "")
+        do("nft flush table ip mesos_actor_0123abcd")
+        assert [isolator.restore_rules(), isolator.restore_rules()] == [True, False]
         private, published = (stack.enter_context(socket_at("ma0123abcd-2", port)) for port in (9_000, 31_005))
         mate, rival, forger = (stack.enter_context(socket_at(f"ma0123abcd-{number}")) for number in (3, 4, 4))
         outside = stack.enter_context(socket_at("outside", 9_000))

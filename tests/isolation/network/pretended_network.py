@@ -67,6 +67,8 @@ class PretendedNetwork(NetworkHost):
             case ["nft", "-f", "-"]:
                 self.transactions += 1
                 self.table = told if "table ip mesos_actor_0123abcd {" in told else ""
+            case ["nft", "list", "chain", "ip", "mesos_actor_0123abcd", "guard"]:
+                return Ran(0, self.table) if self.table else Ran(1, err="No such file or directory")
             case other:
                 raise AssertionError(other)
         return Ran(0)

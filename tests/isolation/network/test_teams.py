@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint, Plan
 from mesos_actor.isolation.network.rules import SOURCE_PORTS, rules, source_ports
+from mesos_actor.isolation.network.rules_watch import RulesWatch
 from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
@@ -79,6 +80,25 @@ def test_the_ports_of_an_executor_follow_its_tasks(host: PretendedNetwork) -> No
     assert [env["MESOS_ACTOR_EXECUTOR_PORT"] for env in given_ports] == ["61000", "61006"]
     asyncio.run(run())
     assert limited == [(A, "update")]
+
+
+def test_deleted_rules_are_restored_as_soon_as_that_works(host: PretendedNetwork) -> None:
+    async def run() -> None:
+        watch.start(log)
+        for event in ("network_not_restored", "network_restored"):
+            while event not in log.events:
+                await asyncio.sleep(0.001)
+            host.refuse.clear()
+        watch.close()
+
+    isolator, log = agent(host), Log()
+    assert not isolator.restore_rules()
+    isolator.prepare(of_team(A, "ads"), "")
+    assert not isolator.restore_rules()
+    table, host.table, host.refuse["nft -f"] = host.table, "", "no memory"
+    watch = RulesWatch(isolator.restore_rules, 0.001)
+    asyncio.run(asyncio.wait_for(run(), 60))
+    assert (host.table, log.events) == (table, ["network_not_restored", "network_restored"])
 
 
 def test_a_launch_that_cannot_have_its_teams_network_fails(host: PretendedNetwork) -> None:

@@ -216,3 +216,19 @@ def test_among_teams_a_download_connects_as_the_tasks_user(
     fetch([parse_uri(f"{server.url}/a")], str(tmp_path), NEVER, owner, sources=Sources(has_rivals=has_rivals))
 
     assert (origins, (tmp_path / "a").read_bytes()) == ([user_id], b"12345")
+
+
+def test_a_task_off_the_hosts_network_reaches_only_a_proxy_on_its_loopback(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for host in ("127.0.0.1", "127.8.0.1", "0.0.0.0", "::1", "::", "::ffff:127.0.0.1"):
+        with pytest.raises(Failed, match="loopback"):
+            download_process.refuse_loopback({3_128}, "socket.connect", (None, (host, 80)))
+    download_process.refuse_loopback(set(), "socket.connect", (None, ("192.0.2.1", 80)))
+
+    monkeypatch.setenv("http_proxy", server.url)
+    monkeypatch.setenv("no_proxy", "localhost")
+    server.responses = [b"302 Found\r\nLocation: http://localhost:1/b\r\n\r\n"]
+    with pytest.raises(FetchError, match="is the host's loopback"):
+        fetch([parse_uri("http://example.invalid/a")], str(tmp_path), NEVER, sources=Sources(avoids_loopback=True))
+    assert server.paths == ["http://example.invalid/a"]

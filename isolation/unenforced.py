@@ -7,7 +7,9 @@ from collections.abc import Collection
 from pathlib import Path
 
 from mesos_actor.isolation.disk.quota import why_no_quotas
+from mesos_actor.isolation.network.rules import SOURCE_PORTS
 from mesos_actor.isolation.privacy.plan import can_fix_projects
+from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.team_limits import MEM_PER_PID_BYTES, MEM_PER_TERMINAL_BYTES
 
@@ -18,7 +20,7 @@ HIGHEST_PID_MAX = 1 << 22
 MIN_NEIGHBOURS = 1 << 22
 """Entries of the ARP table, which all network namespaces share. A task makes one for each address that it tries."""
 MIN_CONNECTIONS = 1 << 22
-"""Entries of the connection tracker. A team's new connections alone can keep 600,000 (network/rules.py)."""
+"""Entries of the connection tracker. A team's closed connections alone can keep 600,000 (network/rules.py)."""
 
 
 def unenforced(
@@ -40,6 +42,7 @@ def unenforced(
         # The setting is visible only in the host's own network namespace.
         "neighbours": 0 < _setting(sysctl / "net/ipv4/neigh/default/gc_thresh3") < MIN_NEIGHBOURS,
         "conntrack": 0 < _setting(sysctl / "net/netfilter/nf_conntrack_max") < MIN_CONNECTIONS,
+        "source-ports": bool(ranges.intersect(resources.ranges("ports"), (SOURCE_PORTS,))),
         "docker": "docker" in containerizers,
     }
     return tuple(name for name, is_lacking in lacking.items() if is_lacking)

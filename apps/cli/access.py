@@ -47,6 +47,10 @@ UNENFORCED = {
         "net.netfilter.nf_conntrack_max is low, so a team can fill the table of connections; set it to 4194304 and "
         "restart the agent"
     ),
+    "source-ports": (
+        "the offered ports overlap the source ports, 32768 to 60999, so a team can take another's port or datagrams; "
+        "offer other ports"
+    ),
     "docker": "tasks in Docker Engine have no limit on disk or ports, and share its images",
 }
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""

@@ -141,6 +141,8 @@ class NetworkHost:
         self._batch(inside, name, "give the container its address")
         if is_routed:
             self._route_loopback(name)
+            if plan.ipv6:  # any user can send to a multicast group from a forged address, even without one of its own
+                self._set(f"proc/sys/net/ipv6/conf/{name}/disable_ipv6", "1")
 
     def shape(self, plan: Plan, number: int, kilobits: int) -> None:
         """Limit both directions of a link from `attach`. Raises NetworkError."""

@@ -7,6 +7,7 @@ chain for each container.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator
 
 from mesos_actor.isolation.network.plan import Endpoint, Plan
@@ -15,10 +16,12 @@ from mesos_actor.protocol.validation.network import MAX_PORT
 
 NEW_CONNECTIONS_PER_S, NEW_CONNECTIONS_BURST = 5_000, 1_000
 """For one team on one host. The host tracks a closed connection for two minutes, in a table that all teams share."""
-SOURCE_PORTS = (1_024, 32_767)
-"""The ports that teams' connections get when they leave the host: those below Linux's default ephemeral range."""
+SOURCE_PORTS = (32_768, 60_999)
+"""The ports that teams' connections get when they leave the host: Linux's default ephemeral range. No service may have
+one of them, because a client's packet to it would pass for the reply to a team's connection to that client."""
 MIN_SOURCE_PARTS = 4
 """SOURCE_PORTS is divided into at least this many parts, so that a new team finds an unused one."""
+_UNMARKED = re.compile(b"\0+")
 
 
 def no_rules(plan: Plan) -> str:
@@ -34,6 +37,9 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     would bypass the host. Other ports of a container are open only to the host and to the containers of its team; if it
     is routed, only to root on the host. Traffic from a container is dropped if its source address is wrong or its
     destination is the host's loopback.
+
+    A tracked connection can outlive its container, and the address may then be another team's. So teams are compared
+    for every packet.
     """
     ours, bridge = f'"{plan.prefix}*"', f'"{plan.bridge}"'
     published, port_ranges = _forwarded(endpoints)
@@ -84,9 +90,9 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   chain forward {{
     type filter hook forward priority 0; policy accept;
     iifname {bridge} ip saddr != {plan.subnet} drop
-    ct state established,related accept
     ct status dnat accept{within}
     iifname @routed ip daddr {plan.subnet} drop
+    ct state established,related accept
     oifname != {ours} accept
     iifname {bridge} oifname {bridge} accept
     drop
@@ -132,19 +138,25 @@ def _forwarded(endpoints: Iterable[Endpoint]) -> tuple[list[str], list[str]]:
     """The elements of the maps `published` and `ranges`. A port that several endpoints have leads to the newest."""
     published: dict[str, str] = {}
     port_ranges: list[str] = []
-    taken: ranges.Ranges = ()
+    taken = bytearray(MAX_PORT + 1)  # a list of ranges would be scanned for each endpoint
     for one in sorted(endpoints, key=lambda one: -one.made_ns):
         for mapping in one.ports:
-            if not ranges.contains(taken, ((mapping.host_port, mapping.host_port),)):
+            if not taken[mapping.host_port]:
                 target = f"{one.address} . {mapping.container_port}"
                 published.setdefault(f"{mapping.protocol} . {mapping.host_port}", target)
-        if own := one.port_ranges and ranges.subtract(ranges.intersect(one.port_ranges, ((1, MAX_PORT),)), taken):
-            port_ranges += _range_elements(own, one.address)
-            taken = ranges.union(taken, own)
+        if one.port_ranges:
+            port_ranges += _range_elements(_take(taken, one.port_ranges), one.address)
     return [f"{key} : {target}" for key, target in published.items()], port_ranges
 
 
-def _range_elements(ports: ranges.Ranges, address: str) -> Iterator[str]:
+def _take(taken: bytearray, wanted: ranges.Ranges) -> Iterator[ranges.Range]:
+    """Yield the ports of `wanted` that are not marked in `taken`, and mark them."""
+    for first, last in ranges.intersect(wanted, ((1, MAX_PORT),)):
+        yield from [(free.start(), free.end() - 1) for free in _UNMARKED.finditer(taken, first, last + 1)]
+        taken[first : last + 1] = b"\1" * (last + 1 - first)
+
+
+def _range_elements(ports: Iterable[ranges.Range], address: str) -> Iterator[str]:
     return (f"{first}-{last} : {address}" if first < last else f"{first} : {address}" for first, last in ports)
 
 

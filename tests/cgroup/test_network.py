@@ -264,9 +264,47 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
             published.sendto(*published.recvfrom(99))
             assert client.recvfrom(99) == (b"question", (host, 31_005))
 
-        for client, first in ((mate, 1_024), (rival, 8_960)):
+        for client, first in ((mate, 32_768), (rival, 39_826)):
             client.sendto(b"question", (OUTSIDE, 9_000))
             _, sender = outside.recvfrom(99)
             outside.sendto(b"answer", sender)
-            assert (client.recv(99), sender[0], first <= sender[1] < first + 7_936) == (b"answer", HOST, True)
+            assert (client.recv(99), sender[0], first <= sender[1] < first + 7_058) == (b"answer", HOST, True)
     assert bench.left() == []
+
+
+def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench, tmp_path: Path) -> None:
+    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/29")
+    isolator.start(Log())
+    with ExitStack() as stack:
+
+        def start(name: str, team: str, port: int) -> socket.socket:
+            stack.callback(isolator.cleanup, ContainerId(name))
+            isolator.prepare(of_team(name, team), "")
+            joined = isolator.joined(ContainerId(name))
+            assert joined is not None
+            return stack.enter_context(socket_at(Path(joined.namespace).name, port))
+
+        # The host's own service keeps its clients.
+        lab, service = start("a", "lab", 5_050), stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        service.bind((HOST, 5_050))
+        service.settimeout(20)
+        client = stack.enter_context(socket_at("outside", 9_000))
+        lab.sendto(b"lab", (OUTSIDE, 9_000))
+        client.recv(99)
+        client.sendto(b"client", (HOST, 5_050))
+        assert service.recv(99) == b"client"
+
+        # So does a container that gets the address of lab's.
+        address, ended = ("172.29.0.3", 9_000), start("b", "lab", 9_000)
+        lab.sendto(b"lab", address)
+        ended.sendto(*ended.recvfrom(99))
+        lab.recv(99)
+        for old, new in ("bc", "cd"):
+            isolator.cleanup(ContainerId(old))
+            start(new, "ads", 9_000)
+        isolator.cleanup(ContainerId("d"))
+        mate, private = start("e", "ads", 9_000), start("f", "ads", 9_000)
+        lab.sendto(b"lab", address)
+        mate.sendto(b"mate", address)
+        assert private.recv(99) == b"mate"
+        assert Path("/proc/sys/net/ipv6/conf/ma0123abcd-2/disable_ipv6").read_text() == "1\n"

@@ -37,6 +37,9 @@ def test_an_agent_names_what_its_host_lacks(tmp_path: Path) -> None:
         return {*unenforced(Path("/proc"), Resources.of(mem=mem_mib), isolation, containerizers, tmp_path)} - {"root"}
 
     assert lacking(4_096, "cgroups") == {"project-quotas"}
+    for last, overlaps in ((32_767, False), (32_768, True)):
+        offered = Resources.parse(f"ports:[31000-{last}]")
+        assert ("source-ports" in unenforced(Path("/proc"), offered, "cgroups", (), tmp_path)) == overlaps
     assert lacking(4_112, "process", "docker") == {
         "project-quotas",
         "pid-max",

@@ -77,7 +77,8 @@ class PretendedNetwork(NetworkHost):
         self.lines.append(" ".join(words))
         if words[:3] == ["link", "add", "name"]:
             (self.links / words[3]).mkdir()
-            (self.root / "proc/sys/net/ipv4/conf" / words[3]).mkdir(exist_ok=True)
+            for family in ("ipv4", "ipv6"):
+                (self.root / "proc/sys/net" / family / "conf" / words[3]).mkdir(parents=True, exist_ok=True)
             if "netns" in words:
                 name = words[words.index("netns") + 1]
                 assert (self.spaces / name).exists()

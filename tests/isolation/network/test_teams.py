@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 from pathlib import Path
 
 import pytest
@@ -129,6 +130,16 @@ def test_a_port_leads_to_its_newest_owner(owners: list[tuple[set[int], bool]]) -
             found[port] = address
     found |= {int(words[2]): words[4] for words in map(str.split, elements(table, "published"))}
     assert found == expected
+
+
+def test_many_separate_ports_do_not_slow_every_launch() -> None:
+    one = Endpoint(container_id=A, number=2, subnet=SUBNET, made_ns=0)
+    firsts = range(1_024, 33_024, 16)
+    endpoints = [replace(one, port_ranges=tuple((at, at) for at in range(first, first + 16, 2))) for first in firsts]
+    started_s = time.process_time()
+    table = rules(Plan(KEY, SUBNET), endpoints)
+    assert time.process_time() - started_s < 1
+    assert len(elements(table, "ranges")) == 16_000
 
 
 @pytest.mark.parametrize("highest", [1, 4, 5, 1_023])

@@ -117,6 +117,7 @@ class Executors:
                 return f"The agent runs {self._workload.executor_count} executors already (max_executors)"
             name = run_id(info.executor_id, ctx.rng.getrandbits(48))
             executor = Executor(framework.framework_id, role, info, name)
+            executor.has_published_ports = self._workload.access.is_kept_off_host_network(framework.info.principal)
             self._workload.add_executor(framework, executor)
             ctx.persist(executor.record_key, executor.record(self._settings.boot_id))
             mailbox = address(ctx.node, ctx.name)
@@ -149,10 +150,11 @@ class Executors:
                 ctx.send(CONTAINERIZER, update)
 
     def _update_of(self, ctx: Context, executor: Executor) -> UpdateContainer:
-        """The container's present size. A team's also has the ports of the executor and its tasks."""
+        """The container's present size. It includes the ports of the executor and its tasks, if they are limited or
+        published."""
         resources, limits = executor.total.now()
         access, owner = self._workload.access, self._workload.frameworks[executor.framework_id].info.principal
-        if not (team := access.team_of(owner, executor.role)):
+        if not (team := access.team_of(owner, executor.role)) and not executor.has_published_ports:
             return UpdateContainer(executor.container_id, resources, limits)
         members = (executor.info.resources, *(run.task.resources for run in executor.runs.values()))
         if ports := canonical(one for member in members for one in member.ranges("ports")):

@@ -106,7 +106,7 @@ class Recovery:
             ctx.warn("record_without_framework", framework=record.framework_id)
             return
         executor = Executor(record.framework_id, record.role, record.executor, record.container_id)
-        executor.must_stop = record.must_stop
+        executor.must_stop, executor.has_published_ports = record.must_stop, record.has_published_ports
         self._workload.add_executor(framework, executor)
 
     def _load_task(self, ctx: Context, record: TaskRecord) -> None:

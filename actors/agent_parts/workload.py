@@ -148,6 +148,7 @@ class Executor:
         "container_id",
         "ending",
         "framework_id",
+        "has_published_ports",
         "in_doubt",
         "info",
         "must_stop",
@@ -181,6 +182,8 @@ class Executor:
         self.in_doubt = False
         #: The outcome for its tasks when the container exits, if there is a more specific one than the exit.
         self.ending: TaskOutcome | None = None
+        #: As in ExecutorRecord.
+        self.has_published_ports = False
         #: Total resources of the executor and its tasks.
         self.total = Total(info.resources, info.limits)
         #: Whether a resize is scheduled because a task has ended.
@@ -213,7 +216,8 @@ class Executor:
         return f"executor/{self.framework_id}/{self.info.executor_id}"
 
     def record(self, boot_id: str) -> ExecutorRecord:
-        return ExecutorRecord(self.framework_id, self.role, self.info, self.container_id, boot_id, self.must_stop)
+        record = ExecutorRecord(self.framework_id, self.role, self.info, self.container_id, boot_id, self.must_stop)
+        return replace(record, has_published_ports=self.has_published_ports)
 
     def report(self) -> ExecutorReport:
         return ExecutorReport(self.framework_id, self.info, self.role, self.container_id)

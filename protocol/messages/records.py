@@ -90,6 +90,8 @@ class ExecutorRecord(Record, frozen=True):
     """Its shutdown was requested."""
     driver: str = ""
     """The libprocess pid of its native driver, once that has registered."""
+    has_published_ports: bool = False
+    """The access table kept it off the host's network at its launch, so its tasks' ports are forwarded to it."""
 
 
 class StreamRecord(Record, frozen=True):

@@ -1,0 +1,35 @@
+"""The ports that an agent publishes for an executor on its team's network."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable
+from mesos_actor.protocol.messages.agents import UpdateAccess
+from mesos_actor.protocol.messages.containers import (
+    ContainersRecovered,
+    LaunchContainer,
+    RecoveredContainer,
+    UpdateContainer,
+)
+from mesos_actor.protocol.resources.bundle import Resources
+from tests.actors.test_agent import M1, SETTINGS, Bench, custom, only, registered, run
+
+
+def test_an_executor_keeps_its_ports_with_the_right_all_and_after_the_table_is_off() -> None:
+    resources = Resources.parse("cpus:1;ports:[7-7]")
+    bench = Bench(replace(SETTINGS, resources=resources))
+    bench.tell(M1, registered())
+    order = run(custom("a", resources=resources))
+    order = replace(order, framework=replace(order.framework, principal="olga"))
+    rule = AccessRule("olga", users=(":agent",), rights=("all",), network="bridge")
+    bench.tell(M1, UpdateAccess(order.term, AccessTable((rule,), True)))
+
+    told = bench.tell(M1, order)
+    assert only(LaunchContainer, told).replaces_host_network
+    update = only(UpdateContainer, told)
+    assert update.resources.ranges("ports") == ((7, 7),)
+
+    bench.tell(M1, UpdateAccess(order.term, AccessTable()))
+    recovered = ContainersRecovered((RecoveredContainer(update.container_id, running=True, pid=5),))
+    assert only(UpdateContainer, bench.restart().port(recovered)) == update

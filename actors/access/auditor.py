@@ -7,6 +7,7 @@ among the leader's outgoing messages by its operation id, so handlers need no co
 
 from __future__ import annotations
 
+import hashlib
 from collections import Counter
 from itertools import islice
 
@@ -50,8 +51,8 @@ class Auditor:
         self.registry = registry
         self._term = tables.term.number
         self._is_replicated = tables.settings.event_write_delay_ms > 0
-        self.open: dict[tuple[Address, OperationId], tuple[int, AuditLine]] = {}
-        """(sender, operation) -> the hash of an unanswered order's text, and its line; oldest first."""
+        self.open: dict[tuple[Address, OperationId], tuple[bytes, AuditLine]] = {}
+        """(sender, operation) -> the digest of an unanswered order's text, and its line; oldest first."""
         self._writes: Counter[str] = Counter()
         self._count = 0
         registry.audit_of = self._audit_of
@@ -68,13 +69,13 @@ class Auditor:
         an earlier write is in flight, so that an order that does not change the registry is soon on record."""
         key = (sender, getattr(order, "operation_id", OperationId("")))
         principal = "executor" if ctx.principal.startswith("executor:") else ctx.principal  # they are countless
-        known = self.open.get(key)
-        if known is not None and known[0] == hash(text):
+        known, digest = self.open.get(key), hashlib.blake2b(text.encode(errors="backslashreplace")).digest()
+        if known is not None and known[0] == digest:
             return
         self._count += 1
         line = AuditLine((self._term, self._count), ctx.now_us, principal, shortened(source), shortened(text))
         self.open.pop(key, None)
-        self.open[key] = (hash(text), line)
+        self.open[key] = (digest, line)
         if len(self.open) > MAX_OPEN:
             del self.open[next(iter(self.open))]
         self.timers.arm(ctx, "audit-answers", ANSWER_WAIT_US)

@@ -11,6 +11,7 @@
     + DiskFull           the disk is full: nothing was lost, and the write may be retried
   + SecurityError        a key is missing, unreadable or not the cluster's
   + Unavailable          no reply before the timeout
+    + Unanswered         no master replied, not even with a refusal
   + InternalError        a bug in this project; the supervisor restarts the actor and logs it
 
 `x` marks a base that is never raised itself. A test compares this drawing with the classes.
@@ -67,6 +68,10 @@ class SecurityError(MesosActorError):
 
 class Unavailable(MesosActorError):
     """No reply arrived before the timeout."""
+
+
+class Unanswered(Unavailable):
+    """No master answered a request, not even with a refusal."""
 
 
 class InternalError(MesosActorError):

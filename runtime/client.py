@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, TypeVar
 
 from mesos_actor.actors.leader_search import LeaderSearch
-from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
 from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
@@ -168,9 +168,7 @@ class Client:
         if answer is not None:
             return answer
         names = ", ".join(self.masters)
-        raise Unavailable(
-            f"no leading master answered within {self.timeout_s + upload_s:g} s at {names}; {self.hint()}"
-        )
+        raise Unanswered(f"no leading master answered within {self.timeout_s + upload_s:g} s at {names}; {self.hint()}")
 
     async def first_answer(
         self, ask: Callable[[Address, float], Awaitable[Message | None]], extra_s: float = 0

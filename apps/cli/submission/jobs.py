@@ -14,7 +14,7 @@ import msgspec
 from mesos_actor.apps.cli.foreign_output import enforced_table
 from mesos_actor.apps.cli.output import note
 from mesos_actor.apps.cli.submission.away import away_text
-from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable
+from mesos_actor.protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.jobs import JobPage, ReadJob, SubmitJob
@@ -143,6 +143,8 @@ def _answer(framework_id: str, data: bytes) -> Row:
 
 def _check_may_retry(error: Unavailable, rows: Sequence[Row], deadline_s: float) -> None:
     """Raise Unavailable unless the cluster restarts the scheduler of the framework in `rows`, and there is time."""
+    if rows and isinstance(error, Unanswered):  # the leader has just sent `rows`
+        error = Unavailable("the scheduler did not answer in time; it is busy or stopped: raise --timeout")
     if not rows or "job" not in rows[0] or rows[0]["state"] == "removed":
         raise error
     if time.monotonic() > deadline_s:

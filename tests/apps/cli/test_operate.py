@@ -15,7 +15,7 @@ from mesos_actor.apps.cli import access, app, operate
 from mesos_actor.apps.cli.operate import SERVICES, held_up
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.submission import jobs
-from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.runtime import client
@@ -33,6 +33,8 @@ def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float 
             await asyncio.sleep(delay_s)
             if message.framework_id == "away":
                 raise Unavailable("it is not connected")
+            if message.framework_id == "frozen":
+                raise Unanswered("no leading master answered")
             return OperationResult(message.operation_id, True, data=data)
 
         async def query(self, what: str, match: object = None) -> list[dict[str, Any]]:
@@ -142,6 +144,14 @@ def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
 
     said = capsys.readouterr()
     assert not ended.value.code and "?/?" in said.out and "scheduler" in said.err
+
+
+def test_the_note_on_a_frozen_scheduler_does_not_blame_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_schedulers(monkeypatch, b"{}")
+    monkeypatch.setattr(jobs, "START_TIMEOUT_S", 0)
+
+    (found,) = jobs.describe(jobs.Connection("", "", True, 1), [row(framework_id="frozen")])
+    assert found["away"].startswith("web: the scheduler did not answer")
 
 
 def test_slow_schedulers_are_all_listed_and_are_waited_for_together(monkeypatch: pytest.MonkeyPatch) -> None:

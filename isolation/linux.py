@@ -24,9 +24,11 @@ from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.host_resources import measure
 from mesos_actor.isolation.images.garbage import TEAM_DISK_SHARE
 from mesos_actor.isolation.launcher.client import IDLE_S
+from mesos_actor.isolation.network.commands import NetworkHost
+from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.port_filter import PortsIsolator
-from mesos_actor.isolation.network.rules_watch import RulesWatch
+from mesos_actor.isolation.network.watch import NetworkWatch
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
 from mesos_actor.isolation.pipeline.isolator import Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
@@ -81,7 +83,11 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         isolators.append(DevicesIsolator(lambda one: tree.of(one).directory, work_dir / "gpus", gpus=discover()))
         isolators.append(PortsIsolator(lambda one: tree.of(one).directory))
         network = NetworkIsolator(work_dir, name[-_DIGEST_CHARACTERS:], config.container_subnet)
-        isolators += (network, RulesWatch(network.restore_rules))
+        isolators += (
+            network,
+            NetworkWatch(network.restore_rules, "network_not_restored"),
+            NetworkWatch(ConnectionSweeper(network, NetworkHost()).sweep, "connections_not_swept"),
+        )
         joined = network.joined
     root = RootIsolator(
         config.work_dir,

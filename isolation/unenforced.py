@@ -7,6 +7,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from mesos_actor.isolation.disk.quota import why_no_quotas
+from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.rules import SOURCE_PORTS
 from mesos_actor.isolation.privacy.plan import can_fix_projects
 from mesos_actor.protocol.resources import ranges
@@ -32,6 +33,7 @@ def unenforced(
     needed_pids = min(HIGHEST_PID_MAX, 2 * resources.mem_bytes() // MEM_PER_PID_BYTES)
     # A task's own terminal comes on top of those that it opens.
     needed_terminals = 2 * resources.mem_bytes() // MEM_PER_TERMINAL_BYTES
+    is_tracking = (max_connections := _setting(sysctl / "net/netfilter/nf_conntrack_max")) > 0
     lacking = {
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",
@@ -41,7 +43,8 @@ def unenforced(
         "aio-max": _setting(sysctl / "fs/aio-max-nr") < resources.mem_bytes() // AIO_EVENT_BYTES,
         # The setting is visible only in the host's own network namespace.
         "neighbours": 0 < _setting(sysctl / "net/ipv4/neigh/default/gc_thresh3") < MIN_NEIGHBOURS,
-        "conntrack": 0 < _setting(sysctl / "net/netfilter/nf_conntrack_max") < MIN_CONNECTIONS,
+        "conntrack": is_tracking and max_connections < MIN_CONNECTIONS,
+        "conntrack-program": is_tracking and not NetworkHost().has_conntrack(),
         "source-ports": bool(ranges.intersect(resources.ranges("ports"), (SOURCE_PORTS,))),
         "docker": "docker" in containerizers,
     }

@@ -47,6 +47,7 @@ UNENFORCED = {
         "net.netfilter.nf_conntrack_max is low, so a team can fill the table of connections; set it to 4194304 and "
         "restart the agent"
     ),
+    "conntrack-program": "a team can fill the table of connections; install conntrack and restart the agent",
     "source-ports": (
         "the offered ports overlap the source ports, 32768 to 60999, so a team can take another's port or datagrams; "
         "offer other ports"

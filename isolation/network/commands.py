@@ -1,4 +1,4 @@
-"""Configures the network by running `ip`, `tc` (iproute2) and `nft` (nftables), without a shell.
+"""Configures the network by running `ip`, `tc` (iproute2), `nft` (nftables) and `conntrack`, without a shell.
 
 Netlink is not used directly: importing pyroute2 takes 130 ms and 24 MiB, more than all other isolation code, and it
 lacks nftables maps, dnat and fib (see docs/design.md). Calls block; use them only from a thread.
@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from mesos_actor.isolation.network.plan import INSIDE, Plan, overlap
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.validation.network import is_loopback
 
 PROGRAMS = ("ip", "nft")
 SEARCHED_TOO = "/usr/sbin:/sbin"
@@ -43,12 +46,31 @@ class Ran(msgspec.Struct, frozen=True):
     err: str = ""
 
 
+class Connection(NamedTuple):
+    """An entry of the kernel's connection tracker."""
+
+    source: str
+    destination: str
+    reply_source: str
+    """The destination after address translation."""
+    udp_port: int = 0
+    """The destination port before address translation; 0 for other protocols."""
+    is_closed: bool = False
+
+
+_CONNECTION = re.compile(
+    r"(\w+) .*?( TIME_WAIT| CLOSE)? src=(\S+) dst=(\S+) (?:sport=\d+ dport=(\d+))?.*?src=(\S+)"
+).match
+
 Run = Callable[[Sequence[str], str], Ran]
+
+
+def _environment() -> dict[str, str]:
+    return {"PATH": f"{os.environ.get('PATH', os.defpath)}:{SEARCHED_TOO}", "LC_ALL": "C"}
 
 
 def run_program(argv: Sequence[str], told: str) -> Ran:
     """Run `argv` with `told` as standard input. Raises NetworkError if it cannot start or times out."""
-    environment = {"PATH": f"{os.environ.get('PATH', os.defpath)}:{SEARCHED_TOO}", "LC_ALL": "C"}
     try:
         done = subprocess.run(
             argv,
@@ -58,7 +80,7 @@ def run_program(argv: Sequence[str], told: str) -> Ran:
             errors="replace",  # names of links may hold any bytes
             check=False,
             timeout=PATIENCE_S,
-            env=environment,
+            env=_environment(),
         )
     except subprocess.TimeoutExpired:
         raise NetworkError(f"`{' '.join(argv)}` did not end within {PATIENCE_S:g} s") from None
@@ -173,6 +195,46 @@ class NetworkHost:
     def apply(self, rules: str) -> None:
         """Apply `rules` in one nftables transaction. Raises NetworkError."""
         self._do(["nft", "-f", "-"], rules, "publish ports")
+
+    # -- tracked connections ------------------------------------------------------------------------------------------
+
+    def has_conntrack(self) -> bool:
+        return shutil.which("conntrack", path=self._path) is not None
+
+    def connection_use(self) -> tuple[int, int]:
+        """The number of tracked connections, and its limit; 0 if there is none."""
+        count, limit = (self.text(f"proc/sys/net/netfilter/nf_conntrack_{name}") or 0 for name in ("count", "max"))
+        return int(count), int(limit)
+
+    def connections(self) -> Iterator[Connection]:
+        """The tracked IPv4 connections, read one by one because there may be millions. Raises NetworkError."""
+        argv, said = ["conntrack", "-L", "-f", "ipv4"], ""
+        try:
+            with subprocess.Popen(
+                argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=_environment(), errors="replace"
+            ) as process:
+                for line in process.stdout or ():
+                    if found := _CONNECTION(line):
+                        udp_port = int(found[5]) if found[1] == "udp" else 0
+                        yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]))
+                    else:
+                        said = line
+        except OSError as error:
+            raise NetworkError(f"cannot start `conntrack`: {error.strerror}") from None
+        if process.returncode:
+            raise NetworkError(_refusal("list the tracked connections", argv, Ran(process.returncode, said)))
+
+    def forget_connections(self, selection: Sequence[str]) -> None:
+        """Delete the entries that these arguments of `conntrack -D` select. Raises NetworkError."""
+        ran = self._run(argv := ["conntrack", "-D", *selection], "")
+        # It also fails if the entries have expired meanwhile.
+        if ran.status and "have been deleted" not in ran.err and "doesn't exist" not in ran.err:
+            raise NetworkError(_refusal("delete tracked connections", argv, ran))
+
+    def is_local(self, address: str) -> bool:
+        """Whether this host has the IPv4 address. Sends nothing."""
+        with socket.socket(type=socket.SOCK_DGRAM) as probe:
+            return not probe.connect_ex((address, 1)) and (probe.getsockname()[0] == address or is_loopback(address))
 
     # -- running commands ---------------------------------------------------------------------------------------------
 

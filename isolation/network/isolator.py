@@ -36,6 +36,7 @@ from mesos_actor.isolation.network.plan import (
     resolver,
 )
 from mesos_actor.isolation.network.rules import no_rules, rules
+from mesos_actor.isolation.network.watch import Action
 from mesos_actor.isolation.pipeline.isolator import (
     NETWORK_ISOLATOR,
     BaseIsolator,
@@ -114,6 +115,13 @@ class NetworkIsolator(BaseIsolator):
         #: The ports that executors should have, as far as the thread has not published them yet. Only on the loop.
         self._wanted: dict[ContainerId, ranges.Ranges] = {}
         self._is_publishing = False
+        self.subnet = written
+        self.changes = 0
+        """Grows after each change that can make tracked connections stale."""
+
+    def endpoints(self) -> tuple[Endpoint, ...]:
+        """The containers that have an address. May be called on any thread."""
+        return tuple(self._endpoints.values())
 
     def start(self, watch: IsolatorContext) -> None:
         """Raises OSError if the records directory is unusable."""
@@ -252,13 +260,17 @@ class NetworkIsolator(BaseIsolator):
         if not self._is_shared(endpoint):
             self._host.attach(plan, endpoint.number, endpoint.is_routed)
         self._has_rules = True  # even on failure: a command that timed out may have applied them
-        self._host.apply(rules(plan, self._endpoints.values()))
+        self._apply(plan)
         text = resolver(self._host.text(RESOLVER), self._host.text(UPSTREAM))
         if text:
             path = self._records.write_beside(endpoint.container_id, RESOLVER_ENDING, text)
             self._resolvers[endpoint.container_id] = path
         else:
             self._note("no_nameserver", container=endpoint.container_id, text=f"{RESOLVER} names none that it reaches")
+
+    def _apply(self, plan: Plan) -> None:
+        self._host.apply(rules(plan, self._endpoints.values()))
+        self.changes += 1
 
     def _is_shared(self, endpoint: Endpoint) -> bool:
         return any(one.number == endpoint.number and one is not endpoint for one in self._endpoints.values())
@@ -305,7 +317,7 @@ class NetworkIsolator(BaseIsolator):
                     self._records.write(new.container_id, new)
                     self._endpoints[new.container_id] = new
                 if changed:
-                    self._host.apply(rules(self._plan_of(changed[0]), self._endpoints.values()))
+                    self._apply(self._plan_of(changed[0]))
             except (NetworkError, OSError) as error:
                 return {one.container_id: f"network: {error}" for one in changed}
         return {}
@@ -345,6 +357,7 @@ class NetworkIsolator(BaseIsolator):
         self._records.remove(container_id)
         del self._endpoints[container_id]
         self._resolvers.pop(container_id, None)
+        self.changes += 1
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         """Restore the addresses and ports of existing containers. `cleanup` removes the leftovers of the others."""
@@ -360,21 +373,24 @@ class NetworkIsolator(BaseIsolator):
             with self._lock:
                 if not self._host.has_link(plan.bridge):
                     self._lay_bridge(plan)
-                self._host.apply(rules(plan, self._endpoints.values()))
+                self._apply(plan)
         except (NetworkError, OSError) as error:
             if self._watch is not None:
                 self._watch.log("network_not_restored", level="warning", text=str(error))
 
-    def restore_rules(self) -> bool:
-        """Write the table again if it has lost its rules, and return whether it had. Blocks. Raises NetworkError."""
+    def restore_rules(self) -> list[Action]:
+        """Write the table again if it has lost its rules, for example in a firewall's reload. Returns the log line
+        for that. Blocks. Raises NetworkError."""
         if not self._has_rules or self._host.has_rules(self._plan):
-            return False
+            return []
         with self._lock:
-            endpoints = tuple(self._endpoints.values())
+            endpoints = self.endpoints()
             if not (endpoints and self._has_rules) or self._host.has_rules(self._plan):  # it has changed meanwhile
-                return False
-            self._host.apply(rules(self._plan_of(endpoints[0]), endpoints))
-        return True
+                return []
+            self._apply(self._plan_of(endpoints[0]))
+        return [
+            lambda watch: watch.log("network_restored", "warning", text="another program deleted the agent's rules")
+        ]
 
     def _plan_of(self, endpoint: Endpoint) -> Plan:
         """The plan at the time of the container's launch; the agent's subnet may have changed since."""

@@ -19,6 +19,8 @@ from msgspec.structs import replace
 from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
+from mesos_actor.isolation.network.commands import NetworkHost
+from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint
 from mesos_actor.isolation.pipeline.records import ContainerRecords
@@ -78,7 +80,8 @@ class NetworkBench(RealBench):
     def __init__(self, work_dir: Path) -> None:
         self.serial = 0
         # The kernel loads them by itself, one after the other, which takes 15 s in the emulated machine.
-        do("modprobe -a bridge veth nf_tables nft_chain_nat nft_nat nft_masq nft_fib_ipv4 nft_ct nft_limit")
+        modules = "nf_tables nft_chain_nat nft_nat nft_masq nft_fib_ipv4 nft_ct nft_limit nf_conntrack_netlink"
+        do(f"modprobe -a bridge veth {modules}")
         do("ip link set lo up")
         do("ip netns add outside")
         do("ip link add wire type veth peer name eth0 netns outside")
@@ -237,7 +240,7 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
             stack.callback(isolator.cleanup, one.container_id)
             isolator.prepare(one, "")
         do("nft flush table ip mesos_actor_0123abcd")
-        assert [isolator.restore_rules(), isolator.restore_rules()] == [True, False]
+        assert [len(isolator.restore_rules()) for _ in range(2)] == [1, 0]
         private, published = (stack.enter_context(socket_at("ma0123abcd-2", port)) for port in (9_000, 31_005))
         mate, rival, forger = (stack.enter_context(socket_at(f"ma0123abcd-{number}")) for number in (3, 4, 4))
         outside = stack.enter_context(socket_at("outside", 9_000))
@@ -269,6 +272,14 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
             _, sender = outside.recvfrom(99)
             outside.sendto(b"answer", sender)
             assert (client.recv(99), sender[0], first <= sender[1] < first + 7_058) == (b"answer", HOST, True)
+
+        # The published port moves to the other team, while its client goes on sending from one port.
+        isolator.cleanup(launches[0].container_id)
+        isolator.prepare(replace(of_team("a", "lab"), resources=ports), "")
+        successor = stack.enter_context(socket_at("ma0123abcd-5", 31_005))
+        assert ConnectionSweeper(isolator, NetworkHost()).sweep() == []
+        outside.sendto(b"again", (HOST, 31_005))
+        assert successor.recv(99) == b"again"
     assert bench.left() == []
 
 

@@ -1,0 +1,130 @@
+"""Keeps the kernel's table of tracked connections (conntrack) consistent with the containers of the bridge network.
+
+An entry outlives its container, by five days for an abandoned TCP connection, and keeps its address translation. It
+would fill the table, lead to the address's next container, or keep a UDP client from a port's next owner. kube-proxy
+removes such entries likewise (pkg/proxy/conntrack/cleanup.go).
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from operator import methodcaller
+
+from mesos_actor.isolation.network.commands import Connection, NetworkHost
+from mesos_actor.isolation.network.isolator import NetworkIsolator
+from mesos_actor.isolation.network.plan import GATEWAY, Endpoint
+from mesos_actor.isolation.network.watch import Action
+from mesos_actor.isolation.pipeline.isolator import Limitation
+from mesos_actor.protocol.validation.network import MAX_PORT
+
+FULL_SHARE, TEAM_SHARE = 3 / 4, 1 / 8
+"""Above the first share of the table, the team with most entries loses containers, if it has more than the second."""
+MAX_DELETIONS = 32
+"""Runs of `conntrack -D` in one sweep; each reads the whole table. The rest waits for the next sweep."""
+PAUSE_FACTOR = 5
+"""The pause after a sweep, in multiples of the time that it took to read the table."""
+
+Filter = tuple[str, ...]
+"""Arguments of `conntrack -D`."""
+
+
+class ConnectionSweeper:
+    """Does nothing on a host without the program `conntrack`."""
+
+    def __init__(self, network: NetworkIsolator, host: NetworkHost, now_s: Callable[[], float] = time.monotonic):
+        self._network = network
+        self._host = host
+        self._now_s = now_s
+        self._swept_changes = 0
+        self._next_s = 0.0
+
+    def sweep(self) -> list[Action]:
+        """Delete stale entries, if containers have changed or the table is nearly full. Returns the terminations that
+        a full table calls for. Blocks. Raises NetworkError."""
+        changes, started_s = self._network.changes, self._now_s()
+        has_teams = any(one.is_routed for one in self._network.endpoints())
+        count, limit = self._host.connection_use() if has_teams else (0, 0)
+        is_full = count > limit * FULL_SHARE > 0
+        if (changes == self._swept_changes and not is_full) or started_s < self._next_s:
+            return []
+        if not self._host.has_conntrack():
+            return []
+        census = Census(self._network.subnet, self._host.connections(), counts_closed=is_full)
+        self._next_s = (now_s := self._now_s()) + PAUSE_FACTOR * (now_s - started_s)
+        endpoints = self._network.endpoints()
+        stale = census.stale(endpoints, self._host.is_local)
+        for one, _ in stale.most_common(MAX_DELETIONS):
+            self._host.forget_connections(one)
+        if len(stale) <= MAX_DELETIONS:
+            self._swept_changes = changes
+        if not is_full or count - stale.total() <= limit * FULL_SHARE:
+            return []
+        text = f"the host tracks {count} of at most {limit} connections, and its team has the largest part"
+        culprits = census.culprits(endpoints, int(limit * TEAM_SHARE))
+        return [methodcaller("limit", one.container_id, Limitation("connections", text)) for one in culprits]
+
+
+class Census:
+    """The entries that concern `subnet`, summed up. Closed TCP connections expire within two minutes, and count only
+    with `counts_closed`."""
+
+    def __init__(self, subnet: str, connections: Iterable[Connection], counts_closed: bool) -> None:
+        network = ipaddress.IPv4Network(subnet)
+        first, last = network[GATEWAY].packed, network.broadcast_address.packed
+        self._is_container: Callable[[str], bool] = lambda address: first < socket.inet_aton(address) < last
+        self._opened, self._accepted = Counter[str](), Counter[str]()
+        #: (port, the address that answers, whether it was translated) of UDP entries that a container has not opened
+        self._datagrams = Counter[tuple[int, str, bool]]()
+        for one in connections:
+            if one.is_closed and not counts_closed:
+                continue
+            if is_opened := self._is_container(one.source):
+                self._opened[one.source] += 1
+            if is_accepted := self._is_container(one.reply_source):
+                self._accepted[one.reply_source] += 1
+            # A container's own entries are left out unless they lead to a container: a team chooses their number.
+            if one.udp_port and (is_accepted or not is_opened):
+                self._datagrams[one.udp_port, one.reply_source, one.reply_source != one.destination] += 1
+
+    def stale(self, endpoints: Sequence[Endpoint], is_local: Callable[[str], bool]) -> Counter[Filter]:
+        """The filters of entries that belong to no endpoint or miss a port's owner, each with their number."""
+        live, owners = {one.address for one in endpoints}, dict(_udp_owners(endpoints))
+        stale = Counter[Filter]()
+        for option, counts in (("--orig-src", self._opened), ("--reply-src", self._accepted)):
+            stale.update({(option, address): count for address, count in counts.items() if address not in live})
+        for (port, answerer, is_translated), count in self._datagrams.items():
+            if is_translated:
+                is_stale = answerer in live and owners.get(port) != answerer
+            else:
+                is_stale = port in owners and is_local(answerer)
+            if is_stale:
+                stale["--proto", "udp", "--orig-port-dst", str(port), "--reply-src", answerer] = count
+        return stale
+
+    def culprits(self, endpoints: Sequence[Endpoint], allowed: int) -> list[Endpoint]:
+        """The largest containers of the team that has opened most connections, until it has at most `allowed`."""
+        team_of = {one.address: one.team_number for one in endpoints if one.is_routed}
+        teams = Counter[int]()
+        for address, team in team_of.items():
+            teams[team] += self._opened[address]
+        chosen: set[str] = set()
+        for team, count in teams.most_common(1):
+            for address, opened in self._opened.most_common():
+                if count > allowed and team_of.get(address) == team:
+                    chosen.add(address)
+                    count -= opened
+        return [one for one in endpoints if one.address in chosen]
+
+
+def _udp_owners(endpoints: Iterable[Endpoint]) -> Iterator[tuple[int, str]]:
+    """Each published UDP port with an address that has it; its owner comes last."""
+    for one in sorted(endpoints, key=lambda one: one.made_ns):
+        address = one.address
+        yield from ((mapping.host_port, address) for mapping in one.ports if mapping.protocol == "udp")
+        yield from (
+            (port, address) for first, last in one.port_ranges for port in range(first, min(last, MAX_PORT) + 1)
+        )

@@ -61,8 +61,8 @@ def refused(where: str, value: object, problem: str, fix: str) -> ConfigError:
 
 
 def without_password(value: str) -> str:
-    """Return a setting's value without the user and password of a `zk://` URL."""
-    return f"zk://***@{value.rpartition('@')[2]}" if value.startswith("zk:") and "@" in value else value
+    """Return a setting's value without the user and password of a URL, even if its scheme is mistyped."""
+    return re.sub(r"^(\s*(?:zk:/*|(?!file:)\w+:?//)).*@", r"\1***@", value, flags=re.IGNORECASE | re.DOTALL)
 
 
 def nearest(name: str, valid: Iterable[str]) -> str:

@@ -96,6 +96,9 @@ def test_the_password_of_zookeeper_is_read_from_a_file_and_never_shown(tmp_path:
 
     assert load_config({"http": "on", "announce": f"file://{tmp_path}/url"}).announce == url
     assert shown_value(url) == "zk://***@h1:2181/mesos"
+    assert not any(
+        "sword" in shown_value(url.replace("zk://", typo)) for typo in ("ZK://", "zk:/", "zk//", "zookeeper://")
+    )
     for options in ({"announce": url}, {"http": "on", "announce": f"{url}/?"}):
         with pytest.raises(ConfigError, match=r"zk://\*\*\*@h1"):
             load_config(options)

@@ -167,7 +167,7 @@ class Agent(Actor):
 
     @handles(ApplySettings, sender=Sender.PORT)
     def on_apply_settings(self, ctx: Context, sender: Address, message: ApplySettings) -> None:
-        apply_settings(ctx, self.settings, message, self)
+        apply_settings(ctx, self.settings, message, self, self.tasks)
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self.workload.ended.limit = settings.max_completed_tasks

@@ -20,7 +20,7 @@ from mesos_actor.isolation.launcher.wire import TEXT_DIED_STARTING, TEXT_HOST_RE
 LOOK_AGAIN_S = 0.05
 """Interval between scans for an adopted container's processes while it is being killed."""
 
-REAPED_WITHIN_S = 2.0
+REAPED_WITHIN_S = 3.0
 """Timeout for the new parent to reap an adopted main process. The exit status is unknown until then, and stays unknown
 if the parent never reaps, like process 1 of some containers."""
 

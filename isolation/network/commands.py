@@ -208,17 +208,16 @@ class NetworkHost:
 
     def connections(self) -> Iterator[Connection]:
         """The tracked IPv4 connections, read one by one because there may be millions. Raises NetworkError."""
-        argv, said = ["conntrack", "-L", "-f", "ipv4"], ""
+        argv = ["conntrack", "-L", "-f", "ipv4"]
         try:
             with subprocess.Popen(
-                argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=_environment(), errors="replace"
+                argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=_environment(), errors="replace"
             ) as process:
                 for line in process.stdout or ():
                     if found := _CONNECTION(line):
                         udp_port = int(found[5]) if found[1] == "udp" else 0
                         yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]))
-                    else:
-                        said = line
+                said = process.stderr.read(MAX_SAID) if process.stderr else ""  # it writes one line, at the end
         except OSError as error:
             raise NetworkError(f"cannot start `conntrack`: {error.strerror}") from None
         if process.returncode:

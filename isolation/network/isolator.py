@@ -233,7 +233,7 @@ class NetworkIsolator(BaseIsolator):
         return (numbers.get(launch.team) or next(free)) if launch.has_rivals else 0
 
     def _executor_port(self, launch: LaunchContainer) -> tuple[PortMapping]:
-        taken = ((mapping.host_port,) * 2 for one in self._endpoints.values() for mapping in one.ports)
+        taken = ((mapping.host_port, mapping.host_port) for one in self._endpoints.values() for mapping in one.ports)
         free = ranges.subtract((EXECUTOR_PORTS,), ranges.canonical((*taken, *launch.closed_ports)))
         if not free:
             raise NetworkError(

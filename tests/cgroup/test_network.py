@@ -110,6 +110,10 @@ class NetworkBench(RealBench):
         self.send(LaunchContainer(name, FrameworkId("c1-0001"), command, resources))
         return name
 
+    def drop_agent(self) -> None:
+        getattr(self.port, "_isolation").close()  # noqa: B009 - a dead agent restores no rules
+        super().drop_agent()
+
     def serving(self, name: str, *ports: PortMapping) -> ContainerId:
         container_id = self.run(SERVE.format(name), *ports)
         heard = self.inbox.messages

@@ -90,6 +90,10 @@ class ZmqWorld:
         self.loop.close()
 
 
+TURNS_TO_ACCEPT = 4
+"""Turns of asyncio's loop from a server's accept(2) to the start of its handler."""
+
+
 class Wire:
     """A port that passes bytes on to another, until it is cut."""
 
@@ -98,16 +102,23 @@ class Wire:
         self._to_port = to_port
         self._writers: list[asyncio.StreamWriter] = []
         self._tasks: set[asyncio.Task[None]] = set()
+        self._is_closed = False
         self._server = loop.run_until_complete(asyncio.start_server(self._accept, "127.0.0.1", 0))
         self.port: int = self._server.sockets[0].getsockname()[1]
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if (own := asyncio.current_task()) is not None:
+            self._tasks.add(own)
+            own.add_done_callback(self._tasks.discard)
         try:
             back_reader, back_writer = await asyncio.open_connection("127.0.0.1", self._to_port)
         except ConnectionRefusedError:
             writer.close()
             return
         self._writers += [writer, back_writer]
+        if self._is_closed:  # a peer has reconnected just before `close`
+            self.cut()
+            return
         for source, sink in ((reader, back_writer), (back_reader, writer)):
             task = self._loop.create_task(self._pass(source, sink))
             self._tasks.add(task)
@@ -128,12 +139,15 @@ class Wire:
         self._writers.clear()
 
     def close(self) -> None:
+        self._is_closed = True
         self.cut()
         self._server.close()
         self._loop.run_until_complete(self._closed())
 
     async def _closed(self) -> None:
         await self._server.wait_closed()
+        for _ in range(TURNS_TO_ACCEPT):
+            await asyncio.sleep(0)
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
 

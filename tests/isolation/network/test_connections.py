@@ -124,9 +124,10 @@ def test_the_output_of_conntrack_is_read(tmp_path: Path, monkeypatch: pytest.Mon
 tcp      6 431999 ESTABLISHED src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 src=1.0.0.3 dst=1.0.0.1 sport=6 dport=5 [ASSURED]
 tcp      6 119 TIME_WAIT src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 src=1.0.0.2 dst=1.0.0.1 sport=6 dport=5 mark=0 use=1
 udp      17 29 src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 [UNREPLIED] src=1.0.0.3 dst=1.0.0.1 sport=7 dport=5 mark=0 use=1
-icmp     1 29 src=1.0.0.1 dst=1.0.0.2 type=8 code=0 id=9 src=1.0.0.2 dst=1.0.0.1 type=0 code=0 id=9 mark=0 use=1
-conntrack v1.4.7 (conntrack-tools): Operation failed: not permitted"""
-    (tmp_path / "conntrack").write_text(f"#!/bin/sh\necho '{lines}'\nexit 1\n")
+icmp     1 29 src=1.0.0.1 dst=1.0.0.2 type=8 code=0 id=9 src=1.0.0.2 dst=1.0.0.1 type=0 code=0 id=9 mark=0 use=1"""
+    # Its message can come in the middle of a line, because the list is buffered.
+    script = f"printf '{lines[:45]}'; echo 'Operation failed: not permitted' >&2; echo '{lines[45:]}'; exit 1"
+    (tmp_path / "conntrack").write_text(f"#!/bin/sh\n{script}\n")
     (tmp_path / "conntrack").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     found = NetworkHost().connections()

@@ -37,6 +37,7 @@ def _step(what: str) -> Iterator[None]:
 
 def reduce(fields: dict[str, Any]) -> None:
     """Apply the limits, user and privileges in `fields`, and drop all other privileges."""
+    _hide_memory()
     for name, (soft, hard) in fields.get("rlimits", {}).items():
         with _step(f"set the resource limit {name} to {soft}:{hard}"):
             resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
@@ -51,6 +52,7 @@ def reduce(fields: dict[str, Any]) -> None:
     if bounding is not None:
         _bound(bounding)
     _become(fields.get("user"), keep=bool(effective))
+    _hide_memory()  # a change of user resets it to fs.suid_dumpable
     if effective is not None:
         _keep_only(effective)
     if no_new_privs:
@@ -66,6 +68,13 @@ def reduce_init(fields: dict[str, Any]) -> None:
     """Install the system call filter in init, which has already dropped its other privileges."""
     if fields.get("seccomp"):
         _filter(fields["seccomp"])
+
+
+def _hide_memory() -> None:
+    """Allow no core dump and no tracing until exec. This process has a copy of the launcher's memory, with other tasks'
+    variables and secrets, and the task's own rlimits can end it with a dump into its sandbox."""
+    with _step("forbid core dumps"):
+        linux_calls.prctl(linux_calls.PR_SET_DUMPABLE, 0)
 
 
 def _leave_session_keyring() -> None:

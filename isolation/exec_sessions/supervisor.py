@@ -101,7 +101,6 @@ def _confine(plan: dict[str, Any], task: int) -> None:
     if plan["namespaces"]:
         _join(task, plan["command_pid"], plan["namespaces"])
     privileges.reduce(plan | {"seccomp": bytes.fromhex(plan.get("seccomp", ""))})
-    prctl(PR_SET_DUMPABLE, 0)  # until exec, /proc would show the task this interpreter's files on the host
 
 
 def _join(task: int, pid: int, namespaces: int) -> None:

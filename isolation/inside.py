@@ -26,6 +26,8 @@ ROOT_LINKS = linux_calls.RESOLVE_IN_ROOT | linux_calls.RESOLVE_NO_MAGICLINKS
 
 MAX_LINKS = 40
 """Maximum symlinks followed in one path (path_resolution(7): 40)."""
+MAX_NAMES = 256
+"""Maximum names that `real_path` looks up, those in the targets of symlinks included."""
 _HERE = os.O_PATH | os.O_CLOEXEC
 
 
@@ -50,10 +52,30 @@ def _within(root: int, path: str) -> str:
     """Resolve a path with an absolute symlink that points back inside `root`. If a component is concurrently replaced
     by a symlink, opening the result fails."""
     top = os.readlink(f"/proc/self/fd/{root}").rstrip("/")  # noqa: PTH115
-    real = os.path.realpath(f"{top}/{path}")
+    real = real_path(f"{top}/{path}")
     if not real.startswith(f"{top}/"):
         raise OSError(errno.EXDEV, "it leads out", path)
     return real[len(top) + 1 :]
+
+
+def real_path(path: str) -> str:
+    """Like `os.path.realpath` of an absolute path, but ELOOP beyond MAX_NAMES. That function has no bound, so a task's
+    symlinks could keep it busy for hours."""
+    waiting, real = path.split("/")[::-1], ""
+    for _ in range(MAX_NAMES):
+        if (name := waiting.pop()) == "..":
+            real = real.rpartition("/")[0]
+        elif name not in ("", "."):
+            try:
+                target = os.readlink(f"{real}/{name}")  # noqa: PTH115
+            except OSError:  # no symlink, or missing
+                real += f"/{name}"
+            else:
+                waiting += target.split("/")[::-1]
+                real = "" if target.startswith("/") else real
+        if not waiting:
+            return real or "/"
+    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
 
 
 def open_through(path: str, may_search: Callable[[os.stat_result], bool]) -> int:

@@ -33,6 +33,7 @@ from mesos_actor.isolation.docker.team_share import TeamShare
 from mesos_actor.isolation.images.disk import open_regular
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.output.files import STREAMS, written_bytes
+from mesos_actor.isolation.inside import real_path
 from mesos_actor.isolation.pipeline.command import CommandError, owner_of
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
@@ -206,7 +207,10 @@ class ContainerThread:
             if volume.name:
                 self._check_named(volume)
                 continue
-            real = os.path.realpath(volume.host_path)
+            try:
+                real = real_path(volume.host_path)
+            except OSError as error:
+                raise LaunchFailed("sandbox", f"volume: 'host_path' {volume.host_path!r}: {error.strerror}") from None
             problem = volume_error(msgspec.structs.replace(volume, host_path=real), self._options.volume_roots)
             if problem is None and not os.path.lexists(real):
                 problem = f"volume: 'host_path' {volume.host_path!r} does not exist on this host"

@@ -308,9 +308,13 @@ class OutputFiles:
         for inode in layout.dropped:
             if inode in names:
                 self._remove(names.pop(inode))
-        taken = set(os.listdir(self._sandbox))  # noqa: PTH208 - a descriptor
-        for part in [name for name in taken if name.startswith(f".{self._name}.part") and name not in names.values()]:
-            self._remove(part)
+        numbered, taken = {f"{self._name}.{number}" for number in range(1, MAX_FILES + 1)}, set[str]()
+        with os.scandir(self._sandbox) as entries:  # the task may have made millions
+            for entry in entries:
+                if entry.name in numbered:
+                    taken.add(entry.name)
+                elif entry.name.startswith(f".{self._name}.part") and entry.name not in names.values():
+                    self._remove(entry.name)
         for number in range(len(layout.pieces), 0, -1):
             name, wanted = names.get(layout.pieces[number - 1].inode), f"{self._name}.{number}"
             if name is not None and name != wanted and wanted not in taken:  # else the task has a file of that name

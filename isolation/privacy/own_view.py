@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import mesos_actor
+from mesos_actor.isolation.inside import real_path
 from mesos_actor.isolation.pipeline.fetch import Hidden
 
 TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
@@ -44,7 +45,7 @@ def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str], 
         hidden = [*confine["hidden"], list(Hidden.of(own.parent))]
         confine = confine | {"hidden": hidden, "kept": [*confine["kept"], str(own)]}
     targets = [os.path.normpath(volume["target"]) for volume in confine.get("volumes", ())]
-    paths = {form for path in (*kept, *targets, *_program()) for form in (path, os.path.realpath(path))}
+    paths = {form for path in (*kept, *targets, *_program()) for form in (path, real_path(path))}
     names = {directory: name for directory, name in _temporary().items() if directory not in targets}
     below = sorted(path for path in paths if path.startswith(tuple(f"{directory}/" for directory in names)))
     return confine | {"own_temporary": [sandbox, names, below]}

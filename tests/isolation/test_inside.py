@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.isolation.images.directory import NotADirectory, Tree
-from mesos_actor.isolation.inside import INNER_LINKS, NO_LINKS, ROOT_LINKS, make_inside, open_inside
+from mesos_actor.isolation.inside import INNER_LINKS, NO_LINKS, ROOT_LINKS, make_inside, open_inside, real_path
 
 
 @pytest.fixture
@@ -34,6 +34,7 @@ def root(tmp_path: Path) -> Iterator[int]:
         "rooted": "/real",
         "nothing": "/not/there",
         "round": "round",
+        "long": f"{top}/{'real/../' * 200}file",
         "real/back": "../file",
     }.items():
         (top / name).symlink_to(target)
@@ -73,6 +74,7 @@ def refused(attempt: Callable[[], int]) -> int:
         ("real/../../outside", errno.EXDEV, errno.EXDEV, errno.ENOENT),
         ("/file", errno.EXDEV, errno.EXDEV, "/file"),
         ("round", errno.ELOOP, errno.ELOOP, errno.ELOOP),
+        ("long", errno.ELOOP, errno.ELOOP, errno.ENOENT),
     ],
 )
 def test_links_are_followed_as_far_as_the_rule_says(
@@ -84,6 +86,12 @@ def test_links_are_followed_as_far_as_the_rule_says(
                 assert place(open_inside(root, path, flags, links)) == expected
             else:
                 assert refused(lambda f=flags, r=links: open_inside(root, path, f, r)) == expected  # type: ignore[misc]
+
+
+@pytest.mark.usefixtures("root")
+@pytest.mark.parametrize("path", ["", "near/./deep/", "again/back", "up/..//root", "nothing/x", "../" * 50])
+def test_a_real_path_is_that_of_the_standard_library(tmp_path: Path, path: str) -> None:
+    assert real_path(f"{tmp_path}/root/{path}") == os.path.realpath(f"{tmp_path}/root/{path}")
 
 
 @pytest.mark.parametrize(

@@ -116,6 +116,7 @@ JOINS = {
     "images/store._plan": "a layer's number",
     "images/store._collect": "our own names",
     "inside._within": "only to look where it leads; what is there is opened without links",
+    "inside.real_path": "only to look where it leads",
     "inside.make_inside": "for open_inside",
     "pipeline/paths.sandbox_of": "through directory_name",
     "confinement/isolator._own": "through directory_name",

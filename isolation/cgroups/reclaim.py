@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
+from mesos_actor.isolation.cgroups.cgroup import Cgroup
 from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES
+from mesos_actor.isolation.cgroups.sockets import served_ports
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Ending, IsolatorContext, Limitation
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.ids import ContainerId
@@ -79,12 +81,14 @@ class ReclaimIsolator(BaseIsolator):
     def _inspect(self, container_id: ContainerId) -> None:
         if self._threads is not None and not self._closed and (period := self._periods.get(container_id)):
             cgroup = self._cgroup_of(container_id)
-            self._threads.run(lambda: _inspected(cgroup, period[0]), lambda ports: self._judge(container_id, ports))
+            self._threads.run(lambda: _inspected(cgroup, period[0]), lambda seen: self._judge(container_id, *seen))
 
-    def _judge(self, container_id: ContainerId, bound_ports: ranges.Ranges) -> None:
+    def _judge(self, container_id: ContainerId, bound_ports: ranges.Ranges, problem: str) -> None:
         if (period := self._periods.pop(container_id, None)) is None:
             return
         most, now = period
+        if problem:
+            self._watch.log("ports_not_reclaimed", level="warning", container=container_id, text=problem)
         if kept := ranges.intersect(bound_ports, most.closed_ports):
             text = f"it still listens on port {kept[0][0]}, {self._grace_s:g} s after the end of that port's task"
             self._watch.limit(container_id, Limitation("ports", text))
@@ -98,23 +102,22 @@ class ReclaimIsolator(BaseIsolator):
             self._begin(container_id, now)
 
 
-def _inspected(cgroup: Cgroup, allowed: _Allowance) -> ranges.Ranges:
-    """Drop the cached pages above the allowance, which may take seconds, and return the ports that the cgroup's
-    processes serve."""
-    import psutil  # an idle agent does not load it
-
+def _inspected(cgroup: Cgroup, allowed: _Allowance) -> tuple[ranges.Ranges, str]:
+    """Drop the cached pages above the allowance, which may take seconds. Returns the ports that the cgroup's sockets
+    serve, and why some may be missing."""
     with contextlib.suppress(OSError):  # too little is reclaimable, or Linux is older than 5.19
         if (excess_bytes := cgroup.node.memory.current - allowed.mem_bytes) > 0:
             cgroup.node.write("memory.reclaim", str(excess_bytes))
+    if not allowed.closed_ports:
+        return (), ""
+    listening: ranges.Ranges = ()
     try:
-        pids = set(cgroup.pids())
-        sockets = [one for one in psutil.net_connections() if one.pid in pids] if allowed.closed_ports else []
-    except (CgroupError, OSError, psutil.Error):
-        return ()  # the container has just ended
-    bound = [(one.status, (one.laddr[1], one.laddr[1])) for one in sockets if one.laddr]
-    listening = ranges.canonical(port for status, port in bound if status == psutil.CONN_LISTEN)
-    datagram = ranges.canonical(port for status, port in bound if status == psutil.CONN_NONE)
-    return ranges.canonical((*listening, *(datagram and ranges.subtract(datagram, _ephemeral_ports()))))
+        cgroup_id = Path(cgroup.directory).stat().st_ino
+        listening = ranges.canonical((port, port) for port in served_ports(cgroup_id, socket.IPPROTO_TCP))
+        datagram = ranges.canonical((port, port) for port in served_ports(cgroup_id, socket.IPPROTO_UDP))
+        return ranges.canonical((*listening, *ranges.subtract(datagram, _ephemeral_ports()))), ""
+    except OSError as error:
+        return listening, f"{error}; load the kernel's modules tcp_diag and udp_diag"
 
 
 def _ephemeral_ports() -> ranges.Ranges:

@@ -12,7 +12,9 @@ import pytest
 
 from mesos_actor.isolation.cgroups import reclaim
 from mesos_actor.isolation.cgroups.cgroup import Cgroup
+from mesos_actor.isolation.cgroups.host import cgroup_of
 from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
+from mesos_actor.isolation.cgroups.sockets import served_ports
 from mesos_actor.isolation.pipeline.isolator import Limitation
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -20,6 +22,7 @@ from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 
 NAME = ContainerId("c")
+pytestmark = pytest.mark.skipif(not cgroup_of(os.getpid()), reason="needs a mounted cgroup v2 hierarchy")
 
 
 class Watch(list[str]):
@@ -44,7 +47,9 @@ def test_the_last_size_is_enforced_and_a_kept_port_ends_the_container(
 ) -> None:
     (tmp_path / "ephemeral").write_text(ephemeral)
     monkeypatch.setattr(reclaim, "EPHEMERAL_PORTS", tmp_path / "ephemeral")
-    for name, content in (("cgroup.procs", os.getpid()), ("memory.current", 300 << 20), ("memory.max", 512 << 20)):
+    own_id = Path(cgroup_of(os.getpid())).stat().st_ino
+    monkeypatch.setattr(reclaim, "served_ports", lambda _id, protocol: served_ports(own_id, protocol))
+    for name, content in (("memory.current", 300 << 20), ("memory.max", 512 << 20)):
         (tmp_path / name).write_text(f"{content}\n")
     isolator, watch = ReclaimIsolator(lambda _: Cgroup(NAME, str(tmp_path)), grace_s=0), Watch()
 
@@ -65,3 +70,11 @@ def test_the_last_size_is_enforced_and_a_kept_port_ends_the_container(
             server.listen()
         asyncio.run(asyncio.wait_for(shrink(server.getsockname()[1]), 30))
     assert watch == kills
+
+
+def test_the_sockets_of_other_cgroups_are_not_listed() -> None:
+    own_id = Path(cgroup_of(os.getpid())).stat().st_ino
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+
+        assert [port in served_ports(one, socket.IPPROTO_TCP) for one in (own_id, own_id + 1)] == [True, False]

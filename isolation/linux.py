@@ -33,6 +33,7 @@ from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
 from mesos_actor.isolation.pipeline.isolator import Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.isolation.pipeline.predecessors import PredecessorsIsolator
 from mesos_actor.protocol.container_settings import ContainerSettings
 
 _DIGEST_CHARACTERS = 8
@@ -74,6 +75,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
     name = tree_name(work_dir)
     tree = make_tree(config.cgroup_root, name)
     isolators: list[Isolator] = [
+        PredecessorsIsolator(),
         CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir))),
         ReclaimIsolator(tree.of),
         ProcessorsIsolator(tree, work_dir / "processors"),

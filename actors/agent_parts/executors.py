@@ -37,11 +37,11 @@ from mesos_actor.protocol.ids import (
     FrameworkId,
     Node,
     Principal,
-    Role,
     TaskId,
     address,
     node_of,
 )
+from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer, UpdateContainer
 from mesos_actor.protocol.messages.executors import (
     ExecutorRegistered,
@@ -53,7 +53,6 @@ from mesos_actor.protocol.messages.executors import (
     ShutdownYourself,
 )
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
-from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import ExecutorInfo, Status, Task
 from mesos_actor.protocol.ownership import PREEMPTION, TRUSTED, may_act_for
 from mesos_actor.protocol.resources.bundle import Resources
@@ -108,10 +107,16 @@ class Executors:
     # -- launch -----------------------------------------------------------------------------------------------------
 
     def find_or_launch(
-        self, ctx: Context, framework: HostedFramework, role: Role, info: ExecutorInfo, secrets: tuple[SecretValue, ...]
+        self,
+        ctx: Context,
+        framework: HostedFramework,
+        order: RunTasks,
+        info: ExecutorInfo,
+        after: tuple[ContainerId, ...],
     ) -> Executor | str:
-        """Return the executor for a new task, or the reason why there is none. Launches its container if needed."""
-        executor = framework.executors.get(info.executor_id)
+        """Return the executor for a new task, or the reason why there is none. Launches its container if needed,
+        `after` the end of those containers."""
+        executor, role = framework.executors.get(info.executor_id), order.role
         if executor is None:
             if self._workload.is_full_for(framework.info.principal, self._settings.max_executors, executors=True):
                 return f"The agent runs {self._workload.executor_count} executors already (max_executors)"
@@ -128,11 +133,11 @@ class Executors:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
-            launch = with_access(launch, self._workload.access, framework.info.principal, secrets)
+            launch = with_access(launch, self._workload.access, framework.info.principal, order.secrets)
             told = executor.size_told = self._update_of(ctx, executor)
             owner = framework.info.principal
             size = with_team_defaults(launch.resources, owner, self._workload.access, self._settings)
-            launch = replace(launch, closed_ports=told.closed_ports, team_name=told.team_name)
+            launch = replace(launch, closed_ports=told.closed_ports, team_name=told.team_name, after=after)
             ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=owner))
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:

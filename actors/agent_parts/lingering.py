@@ -6,11 +6,12 @@ team could otherwise keep any amount of them in use.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.agent_parts.workload import HostedFramework, Workload
 from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources, total
 
@@ -29,9 +30,11 @@ def is_of_a_team(workload: Workload, framework: HostedFramework) -> bool:
     return workload.access.enforced and not workload.access.has(framework.info.principal, "all")
 
 
-def in_the_way(workload: Workload, launcher: HostedFramework, capacity: Resources) -> Iterator[ContainerId]:
-    """Yield the lingering containers that hold what the agent's other containers need, after a launch by `launcher`.
-    Those of its own team go first."""
+def in_the_way(
+    workload: Workload, launcher: HostedFramework, tasks: Sequence[Task], capacity: Resources
+) -> Iterator[ContainerId]:
+    """Yield the lingering containers that hold what the agent's other containers need, once `launcher` has launched
+    `tasks`. Those of its own team go first."""
     frameworks, home_of = workload.frameworks.values(), workload.access.home_of
     leaving = [one for one in frameworks if one.leaving and is_of_a_team(workload, one)]
     if not leaving:
@@ -39,6 +42,10 @@ def in_the_way(workload: Workload, launcher: HostedFramework, capacity: Resource
     leaving.sort(key=lambda one: home_of(one.info.principal) != home_of(launcher.info.principal))
     lingering = {name: held for one in leaving for name, held in containers_of(one).items()}
     others = [held for one in frameworks if not one.leaving for held in containers_of(one).values()]
+    new = [one for one in tasks if not (one.queued or launcher.leaving or one.task_id in launcher.runs)]
+    executors = {one.executor_id: one.executor.resources for one in new if one.executor is not None}
+    others += (one.resources for one in new)
+    others += (held for name, held in executors.items() if name not in launcher.executors)
     ports = ranges.canonical(pair for held in others for pair in held.ranges("ports"))
     used = total((*others, *lingering.values())).scalars()
     excess = {name: used.get(name, 0) - amount for name, amount in capacity.scalars().items()}

@@ -116,6 +116,7 @@ class Tasks:
         streams, access = self._reports.streams.streams, self._workload.access
         version = message.resource_version
         has_operations = bool(version or self._resources.record.version)
+        after = self._make_room(ctx, framework, message) if access.enforced else ()
         first: TaskId | None = None
         for task in message.tasks:
             first = first if task.queued and first is not None else task.task_id
@@ -146,9 +147,9 @@ class Tasks:
             elif has_operations and (problem := self._resources.refusal(task, version, framework)):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.CONTAINER_LAUNCH_FAILED, problem)
             elif task.command is not None:
-                self._launch(ctx, framework, message, task, recorded)
+                self._launch(ctx, framework, message, task, recorded, after)
             else:
-                self._assign(ctx, framework, message, task, for_executors)
+                self._assign(ctx, framework, message, task, for_executors, after)
         if framework.groups:
             for task in message.tasks:
                 if task.group and task.task_id not in framework.runs:
@@ -156,9 +157,14 @@ class Tasks:
         for executor, tasks in for_executors.values():
             self._executors.resize(ctx, executor)
             self._executors.deliver(ctx, executor, tasks)
-        for name in in_the_way(self._workload, framework, self._settings.resources) if access.enforced else ():
-            ctx.send(CONTAINERIZER, KillContainer(name, 0))
         self._reports.forget_if_empty(ctx, framework)
+
+    def _make_room(self, ctx: Context, framework: HostedFramework, order: RunTasks) -> tuple[ContainerId, ...]:
+        """Kill and return the lingering containers that are in the order's way."""
+        names = tuple(in_the_way(self._workload, framework, order.tasks, self._settings.resources))
+        for name in names:
+            ctx.send(CONTAINERIZER, KillContainer(name, 0))
+        return names
 
     def _lack_of_room(self, ctx: Context, framework: HostedFramework, task: Task) -> str:
         """Why the agent cannot keep another task of this framework; empty if it can."""
@@ -185,7 +191,13 @@ class Tasks:
         return framework
 
     def _launch(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task, recorded: ContainerId | None
+        self,
+        ctx: Context,
+        framework: HostedFramework,
+        order: RunTasks,
+        task: Task,
+        recorded: ContainerId | None,
+        after: tuple[ContainerId, ...],
     ) -> None:
         """Launch one command task of `order` in its own container."""
         assert task.command is not None
@@ -216,7 +228,7 @@ class Tasks:
             size = with_team_defaults(launch.resources, owner, access, self._settings)
             closed = closed_ports(owner, access, self._settings, ctx.node, order.tasks if task.group else ())
             team = access.team_of(owner, role)
-            launch = replace(launch, resources=size, principal=owner, closed_ports=closed, team_name=team)
+            launch = replace(launch, resources=size, principal=owner, closed_ports=closed, team_name=team, after=after)
             launch = with_access(launch, access, owner, order.secrets)
         (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
 
@@ -227,10 +239,11 @@ class Tasks:
         order: RunTasks,
         task: Task,
         for_executors: dict[ContainerId, tuple[Executor, list[Task]]],
+        after: tuple[ContainerId, ...],
     ) -> None:
         """Add a task to the batch for its custom executor."""
         assert task.executor is not None
-        executor = self._executors.find_or_launch(ctx, framework, order.role, task.executor, order.secrets)
+        executor = self._executors.find_or_launch(ctx, framework, order, task.executor, after)
         if isinstance(executor, str):
             known = framework.executors.get(task.executor.executor_id)
             stopping = known is not None and known.stopping

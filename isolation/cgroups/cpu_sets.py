@@ -33,7 +33,7 @@ class Processor(msgspec.Struct, frozen=True, order=True):
 
 
 class NotEnoughProcessors(Exception):
-    """Fewer processors are available than requested. The message gives the count and the owners of the rest."""
+    """Fewer processors are available than requested. The message names no container: it may be another team's."""
 
 
 def discover(allowed: Iterable[int], root: str = "/sys") -> tuple[Processor, ...]:
@@ -141,17 +141,16 @@ class ProcessorPool:
         free = [self._processors[number] for number in sorted({*self.shared, *held})]
         chosen = choose(free, count) if len(free) - count >= keep else None
         if chosen is None:
-            raise NotEnoughProcessors(self._told(owner, count, len(free), keep))
+            raise NotEnoughProcessors(self._told(count, len(free), keep))
         self.release(owner)
         self._owners.update(dict.fromkeys(chosen, owner))
         return chosen
 
-    def _told(self, owner: str, count: int, free: int, keep: int) -> str:
+    def _told(self, count: int, free: int, keep: int) -> str:
         text = f"{count} processors wanted, {max(0, free - keep)} of {len(self._processors)} can be had"
         if keep and count <= free:
             text += f", for other containers need {keep}"
-        owners = sorted({other for other in self._owners.values() if other != owner})
-        return f"{text}; {', '.join(owners[:5])} have others for themselves" if owners else text
+        return text
 
     def release(self, owner: str) -> bool:
         """Release the processors of `owner`. Returns whether it had any."""

@@ -164,9 +164,8 @@ class GpuPool:
         held = [gpu.address for gpu in self.held(container_id)]
         free = [address for address in sorted(self._gpus) if address not in self._owners]
         if count - len(held) > len(free):
-            owners = ", ".join(sorted({owner for owner in self._owners.values() if owner != container_id})[:5])
-            text = f"{count} GPUs wanted, {len(held) + len(free)} of {len(self._gpus)} can be had"
-            raise NotEnoughGpus(f"{text}; the others belong to {owners}" if owners else text)
+            # The text names no other container, which may be another team's.
+            raise NotEnoughGpus(f"{count} GPUs wanted, {len(held) + len(free)} of {len(self._gpus)} can be had")
         for address in held[count:]:
             del self._owners[address]
         for address in free[: max(0, count - len(held))]:

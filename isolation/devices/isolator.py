@@ -8,6 +8,7 @@ Mesos: isolators cgroups/devices, gpu/nvidia.
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
@@ -15,7 +16,7 @@ from pathlib import Path
 from mesos_actor.isolation.cgroups.cgroup import CgroupError
 from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule, attach, program_of
 from mesos_actor.isolation.devices.gpus import Gpu, GpuPool, NotEnoughGpus
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId
@@ -86,6 +87,15 @@ class DevicesIsolator(BaseIsolator):
         if wanted != held * MILLI:
             text = f"gpus: a running container keeps its {held}, {wanted / MILLI:g} are wanted now: launch another one"
             raise IsolatorError("spawn", text)
+
+    def ended(self, container_id: ContainerId) -> Ending:
+        """Release the GPUs at once: the master offers them now, and a cleanup can wait behind other containers'."""
+        with self._lock:
+            if self._pool.held(container_id):
+                with contextlib.suppress(OSError):  # `cleanup` tries again, and reports it
+                    self._records.remove(container_id)
+                self._pool.release(container_id)
+        return Ending()
 
     def cleanup(self, container_id: ContainerId) -> None:
         with self._lock:

@@ -54,6 +54,8 @@ class LaunchContainer(Message, frozen=True):
     replaces_host_network: bool = False
     """Set if the command asked for the host's network, and has `bridge` by the access table. All its `ports` resources
     are then published under their own numbers."""
+    after: tuple[ContainerId, ...] = ()
+    """Containers that are being killed to make room for it. With cgroups, it starts after their end."""
 
     @property
     def has_rivals(self) -> bool:

@@ -132,6 +132,8 @@ def among_teams_error(task: Task) -> str | None:
     limits = task.limits if task.executor is None else task.executor.limits
     if rate := next((field for field in IO_RATES if getattr(limits, field) is not None), ""):
         return f"limit '{OWN_ONLY[rate]}' is {getattr(limits, rate)}; among several teams, leave it out"
+    if limits.pinned_cpus and task.resources.revocable().millicpus():
+        return "limit 'pinned_cpus' would take revocable 'cpus' from the tasks that have them; leave it out"
     command = None if task.executor is None else task.executor.command
     count = 0 if command is None else len(command.argv) + len(command.env) + len(command.uris)
     if count > MAX_EXECUTOR_STRINGS:

@@ -117,16 +117,14 @@ class Pool(RuleBasedStateMachine):
 TestPool = Pool.TestCase
 
 
-def test_refusal_says_who_has_the_others() -> None:
+def test_refusal_counts_the_processors_and_names_no_container() -> None:
     pool = ProcessorPool(TWO_NODES[:4])
     pool.assign("a", 2)
 
-    with pytest.raises(
-        NotEnoughProcessors, match=r"^3 processors wanted, 2 of 4 can be had; a have others for themselves"
-    ):
+    with pytest.raises(NotEnoughProcessors, match=r"^3 processors wanted, 2 of 4 can be had$"):
         pool.assign("b", 3)
     with pytest.raises(
-        NotEnoughProcessors, match=r"^2 processors wanted, 1 of 4 can be had, for other containers need 1;"
+        NotEnoughProcessors, match=r"^2 processors wanted, 1 of 4 can be had, for other containers need 1$"
     ):
         pool.assign("b", 2, keep=1)
     with pytest.raises(NotEnoughProcessors, match=r"^1 processors wanted, 0 of 0 can be had$"):

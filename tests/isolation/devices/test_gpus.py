@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
@@ -127,7 +126,7 @@ def test_too_many_change_nothing() -> None:
     pool.assign("a", 2)
     pool.assign("b", 1)
 
-    with pytest.raises(NotEnoughGpus, match=re.escape("2 GPUs wanted, 1 of 3 can be had; the others belong to a")):
+    with pytest.raises(NotEnoughGpus, match=r"2 GPUs wanted, 1 of 3 can be had$"):
         pool.assign("b", 2)
     assert addresses(pool.held("b")) == [2]
     with pytest.raises(InvalidInput, match="gpus: -1 is no number"):

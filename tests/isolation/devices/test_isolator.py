@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -80,6 +79,14 @@ def test_gpus_come_with_nodes_rules_and_a_name(kernel: Recorder, tmp_path: Path)
     assert DeviceRule("c", 226, 1, "rw") in kernel.attached["/cgroup/b"]
 
 
+def test_gpus_are_free_when_their_container_ends(kernel: Recorder, tmp_path: Path) -> None:
+    isolator = made(kernel, tmp_path)
+    given = isolator.prepare(launch(A, 2), "/box")
+    isolator.ended(A)
+
+    assert isolator.prepare(launch(B, 2), "/box") == given
+
+
 def test_gpus_of_the_dead_are_free_and_those_of_the_living_are_not(kernel: Recorder, tmp_path: Path) -> None:
     before = made(kernel, tmp_path)
     before.prepare(launch(A, 1), "/box")
@@ -90,9 +97,7 @@ def test_gpus_of_the_dead_are_free_and_those_of_the_living_are_not(kernel: Recor
     after.cleanup(A)
     after.cleanup(A)
     assert after.prepare(launch(A, 1), "/box").env == {GPU_VARIABLE: "0000:00:00.0"}
-    with pytest.raises(
-        IsolatorError, match=re.escape("gpus: 2 GPUs wanted, 1 of 2 can be had; the others belong to b")
-    ):
+    with pytest.raises(IsolatorError, match=r"gpus: 2 GPUs wanted, 1 of 2 can be had$"):
         after.prepare(launch(A, 2), "/box")
     assert kernel.logged == []
 

@@ -311,7 +311,10 @@ def test_a_removed_frameworks_task_lingers_only_briefly_and_in_nobodys_way(
     sim = among_teams(0, default_limit_permille=1_000)
     sim.add_agent("cpus:4;mem:1024;ports:[7-8]", runs=lambda _: Run(duration_us=None, ignores_term=True))
     assert ask(sim, "eve", Teardown(start("eve", "lab", "cpus:1;mem:512;ports:[7-7]").framework.framework_id, ID)).ok
+    lingering = tuple(sim.agents[0].running())
     start("ann", "ads", wanted)
+    *_, newest = sim.agents[0].survivors.containers.values()
+    assert newest.launch.after == (() if lingers or seconds > 30 else lingering)
     sim.run(seconds)
 
     assert len(sim.agents[0].running()) == 1 + lingers

@@ -1,7 +1,8 @@
 """The `sandbox` port: reads files in sandboxes and deletes old sandboxes.
 
-Reads follow only symlinks that stay in the sandbox. Deletion runs on a thread and is throttled, because thousands of
-deletions at once halve the launch rate on ext4.
+Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each of several
+teams has a thread for its reads. Deletion runs on a thread and is throttled, because thousands of deletions at once
+halve the launch rate on ext4.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import stat
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 from mesos_actor.isolation.disk.leftovers import remove_project
@@ -37,6 +39,9 @@ from mesos_actor.protocol.senders import Sender, may_send
 
 MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""
+MAX_WAITING_READS = 1_000
+"""Reads that may wait for one thread."""
+TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; ask again later"
 
 DELETIONS_PER_S = 100
 MAX_DELETIONS = 10_000
@@ -168,13 +173,14 @@ class FileSandbox:
         self._stop.clear()
         self._askers.clear()
         self._threads = Threads(asyncio.get_running_loop(), 1, "garbage", self._stop.is_set)
+        self._readers = Threads(asyncio.get_running_loop(), 1, "reads", self._stop.is_set)
         self._listings = 0
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
         elif isinstance(message, ReadFile):
-            self._outlet.send(sender, self._read(message))
+            self._read_for(sender, message)
         elif isinstance(message, ListFiles):
             self._list(sender, message)
         elif isinstance(message, CollectGarbage):
@@ -186,7 +192,16 @@ class FileSandbox:
     def close(self) -> None:
         """Stop deleting after the current sandbox."""
         self._stop.set()
+        self._readers.close()
         self._threads.close(wait=True)
+
+    def _read_for(self, sender: Address, message: ReadFile) -> None:
+        if not message.team_name:
+            self._outlet.send(sender, self._read(message))
+        elif self._readers.unfinished(message.team_name) >= MAX_WAITING_READS:
+            self._outlet.send(sender, FileData(message.operation_id, message.offset_bytes, 0, error=TOO_MANY_READS))
+        else:
+            self._readers.run(partial(self._read, message), partial(self._outlet.send, sender), message.team_name)
 
     def _read(self, message: ReadFile) -> FileData:
         sandbox = ""

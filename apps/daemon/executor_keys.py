@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import secrets
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import zmq
 
 from mesos_actor.isolation.containerizer import Containerizer
 from mesos_actor.isolation.pipeline.paths import sandbox_of
+from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.environment import AGENT_KEY_FILE
 from mesos_actor.protocol.errors import InvalidInput, SecurityError
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
@@ -68,6 +71,7 @@ class KeptKeys:
         self._keys = keys
         self._executors: dict[ContainerId, FrameworkId] = {}
         self._listener_secret: bytes | None = None
+        self._threads: Threads | None = None
         self.on_flush = containerizer.on_flush
         self.close = containerizer.close
 
@@ -112,13 +116,24 @@ class KeptKeys:
     def _publish(self) -> None:
         assert self._listener_secret is not None
         public = zmq.curve_public(self._listener_secret)
-        for container_id, framework_id in self._executors.items():
-            try:
-                _write_key(sandbox_of(self._keys.work_dir, framework_id, container_id), public)
-            except FileNotFoundError:
-                pass  # it is not launched yet, and will have the key in its environment
-            except (OSError, InvalidInput) as error:
-                self._outlet.log("executor_not_told_new_key", level="error", container=container_id, text=str(error))
+        threads = self._threads = self._threads or Threads(asyncio.get_running_loop(), 1, "keys", lambda: False)
+        for container_id, framework_id in self._executors.items():  # an executor can hold its sandbox's lock
+            tell = partial(self._tell, framework_id, container_id, public)
+            threads.run(tell, partial(self._on_told, container_id), framework_id)
+
+    def _tell(self, framework_id: FrameworkId, container_id: ContainerId, public: bytes) -> str:
+        """Write the key for one executor, and return the error, if any."""
+        try:
+            _write_key(sandbox_of(self._keys.work_dir, framework_id, container_id), public)
+        except FileNotFoundError:
+            pass  # it is not launched yet, and will have the key in its environment
+        except (OSError, InvalidInput) as error:
+            return str(error)
+        return ""
+
+    def _on_told(self, container_id: ContainerId, error: str) -> None:
+        if error:
+            self._outlet.log("executor_not_told_new_key", level="error", container=container_id, text=error)
 
 
 def _write_key(sandbox: str, public: bytes) -> None:

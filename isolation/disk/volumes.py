@@ -124,9 +124,10 @@ def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
             share_bytes = max(LEAST_HEADROOM_BYTES, size_bytes // 4) if limits_files else HEADROOM_BYTES
             quota_bytes = size_bytes + min(HEADROOM_BYTES, share_bytes)
             quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if limits_files else 0)
-            with os.scandir(descriptor) as entries:
-                if next(entries, None) is None:
-                    quotas.assign(descriptor, project)
+            if quotas.project() != project:  # a listing waits for the directory's lock, which a task can hold
+                with os.scandir(descriptor) as entries:
+                    if next(entries, None) is None:
+                        quotas.assign(descriptor, project)
         finally:
             os.close(descriptor)
 

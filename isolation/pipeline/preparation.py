@@ -80,8 +80,8 @@ class Preparation:
         self._executor_environment = executor_environment
 
     def is_slow(self, launch: LaunchContainer) -> bool:
-        """Whether the launch must be prepared on a thread."""
-        return bool(launch.command.uris) or self._isolation.slow(launch)
+        """Whether the launch must be prepared on a thread. A running task can hold a volume's lock for any time."""
+        return bool(launch.command.uris or (launch.volumes and launch.has_rivals)) or self._isolation.slow(launch)
 
     def make_sandbox(self, launch: LaunchContainer) -> Sandbox:
         """Create the container's directory with the correct owner. Raises NotPrepared."""

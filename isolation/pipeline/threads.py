@@ -42,6 +42,10 @@ class Threads:
             self._unfinished[queue] += 1
             submitted.add_done_callback(lambda _: self.on_loop(partial(self._finished, queue)))
 
+    def unfinished(self, queue: str) -> int:
+        """The number of calls that wait or run in a named queue."""
+        return self._unfinished[queue]
+
     def _finished(self, queue: str) -> None:
         self._unfinished[queue] -= 1
         if not self._unfinished[queue]:

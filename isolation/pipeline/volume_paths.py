@@ -34,7 +34,7 @@ def hand_over(volume: BoundVolume, sandbox: str, owner: tuple[int, int] | None) 
 
 
 def _has_entries(directory: Path) -> bool:
-    with os.scandir(directory) as entries:  # `iterdir` would read all of a task's millions, on the agent's loop
+    with os.scandir(directory) as entries:  # `iterdir` would read all of a task's millions of entries
         return any(entries)
 
 

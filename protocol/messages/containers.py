@@ -254,6 +254,8 @@ class ReadFile(Message, frozen=True):
     length_bytes: int
     """At most 256 KiB are returned. `offset_bytes` < 0 counts from the end."""
     operation_id: Id[OperationId] = OperationId("")
+    team_name: Text = ""
+    """Set by the agent among several teams: the sandbox's team, whose reads delay no other's."""
 
 
 STDIN = "stdin"

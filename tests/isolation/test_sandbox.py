@@ -6,6 +6,7 @@ import asyncio
 import os
 import shutil
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -92,6 +93,28 @@ def files(tmp_path: Path) -> Iterator[Files]:
     yield bench
     bench.port.close()
     bench.loop.close()
+
+
+def test_a_blocked_read_delays_only_its_team(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+    unlocked = threading.Event()
+
+    def read_piece(_sandbox: str, path: str, *_range: int) -> tuple[int, int, bytes]:
+        return 0, 0, path.encode() if path == "ads" or unlocked.wait(1) else b"too late"
+
+    async def play() -> None:
+        for team in ("lab", "ads"):
+            files.port.on_message(
+                Address("/agent"), "", Principal("local"), ReadFile(A, FRAMEWORK, team, 0, 1, team_name=team)
+            )
+        for count in (1, 2):
+            while len(files.answers) < count:
+                await asyncio.sleep(0.001)
+            unlocked.set()
+
+    monkeypatch.setattr("mesos_actor.isolation.sandbox.read_piece", read_piece)
+    files.loop.run_until_complete(asyncio.wait_for(play(), 10))
+
+    assert [one.data for one in files.answers if isinstance(one, FileData)] == [b"ads", b"lab"]
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ from mesos_actor.protocol.senders import Sender, may_send
 MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""
 MAX_WAITING_READS = 1_000
-"""Reads that may wait for one thread."""
+"""Reads that may wait for a team's thread."""
 TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; ask again later"
 
 DELETIONS_PER_S = 100

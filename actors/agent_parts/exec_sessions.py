@@ -181,6 +181,7 @@ class ExecSessions:
         if problem := self._access_error(principal, entry):
             raise ExecRefused("unauthorized", problem)
         account = owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal
+        launch = replace(launch, principal=owner, team_name=self._workload.access.team_of(owner, entry.role))
         session = ExecSession(principal, account, entry.container_id)
         order: SpawnExec | OpenAttachment
         if isinstance(request, StartExec):

@@ -32,8 +32,8 @@ from mesos_actor.isolation.docker.spec import (
 from mesos_actor.isolation.docker.team_share import TeamShare
 from mesos_actor.isolation.images.disk import open_regular
 from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.output.files import STREAMS, written_bytes
 from mesos_actor.isolation.inside import real_path
+from mesos_actor.isolation.output.files import STREAMS, written_bytes
 from mesos_actor.isolation.pipeline.command import CommandError, owner_of
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError

@@ -1,7 +1,6 @@
 """A session on the streams of a container's own command: follows its output files, and writes to its terminal.
 
-The output is read from the files, so a slow client never blocks the task. It is read on a thread of the
-framework, because a task can hold its files' locks for any time.
+The output is read from the files, so a slow client never blocks the task.
 """
 
 from __future__ import annotations
@@ -10,17 +9,14 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Callable
-from functools import partial
-from typing import NamedTuple
 
 from mesos_actor.isolation.confinement.terminal import INPUT, TERMINAL
 from mesos_actor.isolation.exec_sessions.streams import Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.output.files import STREAMS
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.isolation.sandbox import MAX_WAITING_READS, TOO_MANY_READS, ReadError, read_piece
+from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.isolation.sandbox import ReadError, read_piece
 from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     ExecResult,
@@ -32,27 +28,15 @@ POLL_LEAST_S, POLL_MOST_S = 0.002, 0.1
 """The interval between looks at the files, right after input or output, and when the task is silent."""
 
 
-class _Found(NamedTuple):
-    """The result of one look at the files. `offsets_bytes` is where each stream continues, in the order of turns."""
-
-    offsets_bytes: dict[str, int]
-    output: tuple[bytes, bool] = (b"", False)
-    error: str = ""
-
-
 class Attachment(Streams):
-    """Attaches, and answers `request`. Raises MesosActorError, ReadError or OSError."""
+    """Attaches, and answers `request`. Raises MesosActorError or OSError."""
 
-    def __init__(
-        self, request: OpenAttachment, targets: Targets, threads: Threads, send: Callable[[ExecResult], None]
-    ) -> None:
-        super().__init__(request.session, send)
+    def __init__(self, request: OpenAttachment, targets: Targets, send: Callable[[ExecResult], None]) -> None:
+        super().__init__(request.session, request.launch.tenant, send)
         self._sandbox = targets.sandbox(request.launch)
-        self._threads, self._queue = threads, request.launch.framework_id
-        if threads.unfinished(self._queue) >= MAX_WAITING_READS:
-            raise ReadError(TOO_MANY_READS)
-        self._found = _Found({})
-        self._is_looking, self._is_signalled, self._is_closed = True, False, False
+        #: Used only on the thread.
+        self._offsets_bytes: dict[str, int] = {}
+        self._is_signalled = False
         self._waits_s = Backoff(POLL_LEAST_S, POLL_MOST_S)
         self._timer: asyncio.TimerHandle | None = None
         if request.input:
@@ -60,17 +44,14 @@ class Attachment(Streams):
                 undo.callback(self.close)
                 self._input, self._terminal = (self._open_of_relay(request.pid, one) for one in (INPUT, TERMINAL))
                 undo.pop_all()
-        threads.run(partial(_ends_of, self._sandbox), partial(self._on_opened, request.operation_id), self._queue)
+        self._on_thread(self._find_ends, lambda error: self._answer(request.operation_id, error))
 
-    def _on_opened(self, operation_id: OperationId, found: _Found) -> None:
-        self._found, self._is_looking = found, False
-        if not self._is_closed:
-            self._answer(operation_id, found.error)
-            self._read()
-
-    def close(self) -> None:
-        self._is_closed = True
-        super().close()
+    def _find_ends(self) -> str:
+        try:
+            self._offsets_bytes = {name: read_piece(self._sandbox, name, 0, 0)[1] for name in STREAMS}
+        except ReadError as error:
+            return f"cannot start the session: {error!s:.1000}"
+        return ""
 
     def _open_of_relay(self, pid: int, descriptor: int) -> int:
         return self._own(os.open(f"/proc/{pid}/fd/{descriptor}", os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY))[0]
@@ -93,43 +74,14 @@ class Attachment(Streams):
         self._timer = self._loop.call_later(self._waits_s.next(), self._poll)
         self._read()
 
-    def _read(self) -> None:
-        if self._reading is not None and not self._is_looking:
-            self._is_looking, status = True, self._wait_status
-            look = partial(_next_piece, self._sandbox, {} if self._is_signalled else self._found.offsets_bytes)
-            self._threads.run(look, partial(self._on_found, status), self._queue)
-
-    def _on_found(self, status_before: int | None, found: _Found) -> None:
-        self._found, self._is_looking = found, False
-        if self._is_closed:
-            return
-        if found.error:
-            self._answer(OperationId(""), found.error)
-        elif found.output[0] or self._wait_status == status_before:
-            super()._read()
-        else:  # the task ended during the look, and may have written more
-            self._read()
-
     def _next_output(self) -> tuple[bytes, bool]:
-        return self._found.output
-
-
-def _ends_of(sandbox: str) -> _Found:
-    try:
-        return _Found({name: read_piece(sandbox, name, 0, 0)[1] for name in STREAMS})
-    except ReadError as error:
-        return _Found({}, error=f"cannot start the session: {error!s:.1000}")
-
-
-def _next_piece(sandbox: str, offsets_bytes: dict[str, int]) -> _Found:
-    after = dict(offsets_bytes)
-    for name in offsets_bytes:
-        try:
-            begin, size, data = read_piece(sandbox, name, after.pop(name), CHUNK_BYTES)
-        except ReadError as error:
-            return _Found(after, error=f"cannot follow the task's output: {error}")
-        # Now last, so that neither stream starves the other. The task may have truncated the file.
-        after[name] = begin + len(data) if data else min(begin, size)
-        if data:
-            return _Found(after, (data, name == "stderr"))
-    return _Found(after)
+        for name in () if self._is_signalled else list(self._offsets_bytes):
+            try:
+                begin, size, data = read_piece(self._sandbox, name, self._offsets_bytes.pop(name), CHUNK_BYTES)
+            except ReadError as error:
+                raise CommandError(f"cannot follow the task's output: {error}") from None
+            # Now last, so that neither stream starves the other. The task may have truncated the file.
+            self._offsets_bytes[name] = begin + len(data) if data else min(begin, size)
+            if data:
+                return data, name == "stderr"
+        return b"", False

@@ -11,8 +11,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.isolation.sandbox import ReadError
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -50,11 +48,6 @@ class ExecPort:
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
 
-    @functools.cached_property
-    def _readers(self) -> Threads:
-        """Their threads end when they have no work."""
-        return Threads(asyncio.get_running_loop(), 1, "attachments", lambda: False)
-
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
@@ -81,7 +74,7 @@ class ExecPort:
             if isinstance(request, SpawnExec):
                 self._sessions[name] = SessionProcess(request, targets, send)
             elif isinstance(request, OpenAttachment):
-                self._sessions[name] = Attachment(request, targets, self._readers, send)
+                self._sessions[name] = Attachment(request, targets, send)
             elif container := targets.engine_name(request.launch):
                 sent = asyncio.get_running_loop().run_in_executor(
                     _engine_threads(), _signal_in_engine, container, request
@@ -91,7 +84,7 @@ class ExecPort:
                 with targets.open(request.launch, request.pid) as target:
                     signal.pidfd_send_signal(target.pidfd, request.signal)
                 send(ExecResult(request.operation_id, name))
-        except (MesosActorError, ReadError, OSError) as error:
+        except (MesosActorError, OSError) as error:
             send(ExecResult(request.operation_id, name, error=f"cannot {action}: {error!s:.1000}"))
 
     def on_flush(self) -> None:

@@ -105,10 +105,11 @@ class SessionProcess(Streams):
     """Starts the session without blocking. Raises CommandError or OSError if threads or descriptors are exhausted."""
 
     def __init__(self, spawn: SpawnExec, targets: Targets, send: Callable[[ExecResult], None]) -> None:
-        super().__init__(spawn.session, send)
+        super().__init__(spawn.session, spawn.launch.tenant, send)
         self._spawn = spawn
         #: Open output descriptor -> whether it is stderr.
         self._outputs: dict[int, bool] = {}
+        self._control = -1
         try:
             self._start(targets)
         except BaseException:
@@ -162,12 +163,26 @@ class SessionProcess(Streams):
             with contextlib.suppress(BlockingIOError, ConnectionError):  # flooded with signals, or has exited
                 os.write(self._control, bytes([number]))
 
+    def _release(self, descriptor: int) -> None:
+        if descriptor == self._control:  # at once, so that the supervisor kills what may keep the thread waiting
+            os.close(descriptor)
+        else:
+            super()._release(descriptor)
+
+    def _read(self) -> None:
+        self._watch_output(False)
+        super()._read()
+
+    def _on_output(self, status_before: int | None, found: tuple[bytes, bool] | str) -> None:
+        super()._on_output(status_before, found)
+        self._watch_output(self._reading is not None)
+
     def _has_hung_up(self) -> bool:
-        return self._terminal >= 0 and not self._outputs
+        return self._terminal >= 0 and not (self._outputs or self._is_looking)
 
     def _watch_output(self, is_wanted: bool) -> None:
         for descriptor in self._descriptors.intersection(self._outputs):
-            if is_wanted:
+            if is_wanted and not self._is_looking:
                 self._loop.add_reader(descriptor, self._read)
             else:
                 self._loop.remove_reader(descriptor)
@@ -184,5 +199,4 @@ class SessionProcess(Streams):
             if data:
                 self._outputs[descriptor] = is_stderr  # now last, so that neither stream starves the other
                 return data, is_stderr
-            self._loop.remove_reader(descriptor)
         return b"", False

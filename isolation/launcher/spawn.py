@@ -46,7 +46,21 @@ class Program:
     `input` is set, standard input is the descriptor `stdin`; otherwise it is empty.
     """
 
-    __slots__ = ("argv", "cgroup", "chdir", "confine", "cwd", "env", "err", "input", "limits", "out", "stdin", "user")
+    __slots__ = (
+        "argv",
+        "cgroup",
+        "chdir",
+        "confine",
+        "cwd",
+        "env",
+        "err",
+        "input",
+        "is_of_a_team",
+        "limits",
+        "out",
+        "stdin",
+        "user",
+    )
 
     def __init__(self, fields: dict[str, Any]) -> None:
         """Raises ValueError naming the field that cannot be used."""
@@ -71,6 +85,7 @@ class Program:
         if not isinstance(self.confine, dict):
             raise ValueError(f"confine: expected a map, got {self.confine!r}")
         self.input = bool(fields.get("input"))
+        self.is_of_a_team = str(fields.get("team", "")).startswith("@")
         self.stdin = -1
 
     @property

@@ -150,7 +150,7 @@ class Watcher:
         if not program.input:
             return *spawn(program), None
         try:
-            pipe = InputPipe()
+            pipe = InputPipe(program.is_of_a_team)
         except OSError as error:
             raise SpawnError("spawn", f"cannot make a pipe for the standard input: {error.strerror}") from None
         program.stdin = pipe.reader
@@ -189,10 +189,11 @@ class Watcher:
             # An adopted container has lost its pipe. It exits soon and is rerun with its full input.
             return answer | {"size": 0, "closed": not lost, "text": ENDED_WITH_LAUNCHER if lost else NO_INPUT}
         pipe.write(message["offset"], message["data"], message["end"])
-        if pipe.ended and container.fed:
+        is_closed = pipe.ended  # before the size, which a thread may still raise
+        if is_closed and container.fed:
             container.fed = False
             self._log.add(["fed", container.id])
-        return answer | {"size": pipe.taken_bytes, "closed": pipe.ended, "text": ""}
+        return answer | {"size": pipe.taken_bytes, "closed": is_closed, "text": ""}
 
     # -- reaping ----------------------------------------------------------------------------------------------------
 

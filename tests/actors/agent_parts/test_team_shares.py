@@ -139,6 +139,14 @@ def test_a_teams_container_has_no_limit_on_a_rate_of_its_disk(field: str) -> Non
     assert ["leave it out" in (among_teams_error(task) or "") for task in tasks] == [field != "io_weight"] * 2
 
 
+@pytest.mark.parametrize("is_revocable", [False, True])
+def test_a_team_pins_no_revocable_cpus(is_revocable: bool) -> None:
+    size = Resources.of(cpus=1, mem=32)
+    task = command_task("t", ["true"], size.as_revocable() if is_revocable else size)
+
+    assert ("revocable" in (among_teams_error(replace(task, limits=TaskLimits(pinned_cpus=1))) or "")) == is_revocable
+
+
 def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:
     sim = among_teams(1)
     for principal, role in (("eve", "lab"), ("mallory", "lab"), ("ann", "ads")):

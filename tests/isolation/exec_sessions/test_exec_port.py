@@ -5,17 +5,14 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.isolation.sandbox import read_piece
 from mesos_actor.protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer, LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import (
     ControlExec,
@@ -65,14 +62,7 @@ def test_sessions_are_confined_like_their_task_and_signals_reach_its_command(ben
     bench.until(lambda: not any((bench.work_dir / "exec").iterdir()), "the context is removed")
 
 
-def test_a_terminal_takes_input_and_size_and_keeps_the_output_after_sigterm(
-    bench: RealBench, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def off_the_loop(*arguments: Any) -> tuple[int, int, bytes]:
-        assert threading.current_thread() is not threading.main_thread()  # a task can make a read wait
-        return read_piece(*arguments)
-
-    monkeypatch.setattr("mesos_actor.isolation.exec_sessions.attachment.read_piece", off_the_loop)
+def test_a_terminal_takes_input_and_size_and_keeps_the_output_after_sigterm(bench: RealBench) -> None:
     # The last loop is busy because a shell can miss a signal that arrives just before a blocking call.
     script = "trap 'echo bye >&2; exit 4' TERM; echo ready; read a </dev/tty; echo $(stty size); while :; do :; done"
     task = RunningTask(bench, Command((script,), shell=True, terminal=True), "ready\n")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Iterator
 
 import pytest
@@ -48,3 +49,21 @@ def test_its_end_waits_until_all_is_in(pipe: InputPipe) -> None:
 
     assert 0 < pipe.taken_bytes < 4 << 20
     assert not pipe.ended
+
+
+def test_a_guarded_pipe_that_is_locked_keeps_nobody_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    pipe, unlocked, write = InputPipe(is_guarded=True), threading.Event(), os.write
+
+    def after_the_lock(descriptor: int, data: bytes) -> int:
+        unlocked.wait(1)
+        return write(descriptor, data)
+
+    monkeypatch.setattr(os, "write", after_the_lock)
+    pipe.write(0, b"once", end=False)
+    pipe.write(0, b"once", end=False)
+    pipe.close()
+    assert pipe.taken_bytes == 0
+    unlocked.set()
+
+    with os.fdopen(pipe.reader, "rb") as reader:
+        assert reader.read() == b"once"

@@ -48,6 +48,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
 from mesos_actor.simulation.cluster.rival import Rival
 from mesos_actor.simulation.world.containers import Run
+from mesos_actor.simulation.world.sandboxes import FakeSandbox
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
 from tests.actors.job_cluster import submission, submit
@@ -173,6 +174,21 @@ def test_an_agent_refuses_what_a_faulty_master_lets_through(monkeypatch: pytest.
     rival = Rival(sim, "lab").start()
 
     sim.until(lambda: rival.received["TASK_UNAUTHORIZED"] > 0, 60)  # and the invariants hold
+
+
+def test_a_read_waits_in_the_queue_of_the_sandboxs_team(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, queues = teams(), list[str]()
+    task, read = task_of(sim, "ads"), FakeSandbox._read
+
+    def noting(port: FakeSandbox, message: ReadFile) -> Any:
+        queues.append(message.team_name)
+        return read(port, message)
+
+    monkeypatch.setattr(FakeSandbox, "_read", noting)
+    forged = ReadFile(task.container_id, task.framework_id, "stdout", 0, 1, ID, "@web")
+    ask(sim, "bob", forged, sim.leader.cluster.agents[task.agent_id].info.address)
+
+    assert set(queues) == {"@ads"}
 
 
 def test_a_team_reads_its_sandboxes_until_it_loses_the_role_even_without_a_leader() -> None:

@@ -36,7 +36,9 @@ class PredecessorsIsolator(BaseIsolator):
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         with self._changed:
-            self._changed.wait_for(lambda: not self.slow(launch), MAX_WAIT_S)
+            if not self._changed.wait_for(lambda: not self.slow(launch), MAX_WAIT_S):
+                self._running.difference_update(launch.after)  # no later launch waits for them again
+                self._changed.notify_all()
         return Contribution()
 
     def ended(self, container_id: ContainerId) -> Ending:

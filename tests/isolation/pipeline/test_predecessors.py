@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from msgspec.structs import replace
 
 from mesos_actor.isolation.pipeline.predecessors import PredecessorsIsolator
@@ -24,3 +25,12 @@ def test_a_launch_is_prepared_only_after_its_predecessors_end() -> None:
         await asyncio.wait_for(prepared, 5)
 
     asyncio.run(play())
+
+
+def test_a_predecessor_that_does_not_die_is_awaited_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.pipeline.predecessors.MAX_WAIT_S", 0)
+    isolator, successor = PredecessorsIsolator(), replace(launch(B), after=(A,))
+    isolator.started(A, 1)
+    isolator.prepare(successor, "/box")
+
+    assert not isolator.slow(successor)

@@ -42,7 +42,7 @@ class NoCopyEndedTooSoon(ClusterInvariant):
         copy, _, generation = task_id.rpartition(".")
         if state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
             self._away.add((message.framework_id, task_id))
-        elif generation.isdigit():
+        elif generation.isdecimal():
             ran = self._ran.setdefault((message.framework_id, copy), {})
             if state is TaskState.RUNNING and message.status.healthy is False:
                 self._unready.add((message.framework_id, task_id))

@@ -15,6 +15,7 @@ from mesos_actor.isolation.cgroups.cgroup import TREE, make_tree
 from mesos_actor.isolation.cgroups.cpu_set_isolator import ProcessorsIsolator
 from mesos_actor.isolation.cgroups.isolator import CgroupIsolator
 from mesos_actor.isolation.cgroups.limits import UNLIMITED
+from mesos_actor.isolation.cgroups.lock_holders import LockHoldersIsolator
 from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.containerizer import ContainerizerConfig
@@ -78,6 +79,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         PredecessorsIsolator(),
         CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir))),
         ReclaimIsolator(tree.of),
+        LockHoldersIsolator(lambda one: tree.of(one).directory),
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
     joined = None

@@ -11,6 +11,7 @@ The container lifecycle, as an isolator sees it:
                IsolatorError fails the launch with that message; never silently ignore a request that cannot be met
     started    the main process is running; called again after an agent restart
     update     the resources or limits have changed
+    killing    the agent has asked for its end
     usage      report current usage, on request
     ended      all processes have exited: report any limit violation and the total usage
     cleanup    release all resources. Also called after a failed or abandoned prepare, so it must be idempotent and
@@ -20,7 +21,7 @@ The container lifecycle, as an isolator sees it:
 with messages or the agent; to kill a container, they call `IsolatorContext.limit`.
 
 Threads: `prepare` runs on a thread if any isolator is `slow` for the launch, else on the loop. `started`, `update`,
-`ended` and `recover` run on the loop and must not block, like all code there. `usage` and `cleanup` run on threads, all
+`killing`, `ended` and `recover` run on the loop and must not block. `usage` and `cleanup` run on threads, all
 cleanups on the same one. Isolators must lock their shared state.
 
 Source: Mesos src/slave/containerizer/mesos/isolator.hpp (prepare, isolate, watch, update, usage, cleanup, recover).
@@ -125,6 +126,9 @@ class Isolator(Protocol):
     def started(self, container_id: ContainerId, pid: int) -> None:
         """Called when the container's main process `pid` is running."""
 
+    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
+        """Called when the agent asks for a running container's end, which gets SIGKILL after `grace_ms`."""
+
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         """Apply the resources and limits in `launch`. Raises IsolatorError or InvalidInput, keeping the old ones."""
 
@@ -165,6 +169,9 @@ class BaseIsolator:
         return Contribution()
 
     def started(self, container_id: ContainerId, pid: int) -> None:
+        return
+
+    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
         return
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
@@ -277,6 +284,10 @@ class Isolation:
     def started(self, container_id: ContainerId, pid: int) -> None:
         for isolator in self._isolators:
             isolator.started(container_id, pid)
+
+    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
+        for isolator in self._isolators:
+            isolator.killing(container_id, grace_ms)
 
     def update(self, before: LaunchContainer, now: LaunchContainer) -> None:
         """Update all isolators, rolling back on failure. Raises IsolatorError."""

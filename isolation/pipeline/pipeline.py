@@ -273,6 +273,7 @@ class ProcessContainerizer:
             self._ended(container, ContainerExited(message.container_id, killed=True, text=NEVER_RAN))
         else:
             self._client.kill(message.container_id, max(0, message.grace_ms))
+            self._isolation.killing(message.container_id, max(0, message.grace_ms))
 
     def _on_forget(self, message: ForgetContainer) -> None:
         self._ends.forget(message.container_id)

@@ -46,6 +46,7 @@ OWN_NAMES_ONLY = {
     "cgroups/files",
     "cgroups/host",
     "cgroups/isolator",
+    "cgroups/lock_holders",
     "cgroups/usage",
     "confinement/namespaces",
     "devices/gpus",

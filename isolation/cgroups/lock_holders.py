@@ -1,0 +1,125 @@
+"""An isolator that frees a team's killed container from the kernel locks that the team's other containers hold.
+
+A process that waits for such a lock survives SIGKILL, so a team could prevent the preemption of its tasks. Freezing a
+cgroup interrupts its processes' system calls as a signal does, which releases their locks. The calls are restarted
+after the thaw. Kernel document: Documentation/admin-guide/cgroup-v2.rst, "cgroup.freeze".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import os
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+
+WAITS_S = (3.0, 5.0, 10.0, 20.0)
+"""From SIGKILL to the first freeze, and between the later ones. A process that waits for a device never gets free."""
+FROZEN_S = 1.0
+MAX_THREADS = 100
+"""Threads of a killed container that are examined. All that are left then wait."""
+TEAM_ATTRIBUTE = "user.mesos-actor.team"
+"""The extended attribute of a cgroup that tells a restarted agent its team."""
+
+
+class LockHoldersIsolator(BaseIsolator):
+    """Acts only on the containers of one of several teams. `cgroup_of` returns a container's cgroup directory."""
+
+    name = "lock-holders"
+
+    def __init__(self, cgroup_of: Callable[[ContainerId], str]) -> None:
+        self._cgroup_of = cgroup_of
+        #: The teams of the prepared containers, and of the started ones. The launcher would wait for a frozen child.
+        self._prepared: dict[ContainerId, str] = {}
+        self._teams: dict[ContainerId, str] = {}
+        self._timers: dict[ContainerId, asyncio.TimerHandle] = {}
+        self._frozen: dict[str, list[ContainerId]] = {}
+
+    def start(self, watch: IsolatorContext) -> None:
+        self._watch = watch
+        self._loop = asyncio.get_running_loop()
+
+    def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
+        if launch.has_rivals:
+            os.setxattr(self._cgroup_of(launch.container_id), TEAM_ATTRIBUTE, launch.team_name.encode())
+            self._prepared[launch.container_id] = launch.team_name
+        return Contribution()
+
+    def started(self, container_id: ContainerId, pid: int) -> None:
+        if team := self._prepared.pop(container_id, ""):
+            self._teams[container_id] = team
+
+    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
+        due_s, earlier = self._loop.time() + grace_ms / 1_000 + WAITS_S[0], self._timers.get(container_id)
+        if container_id in self._teams and (earlier is None or due_s < earlier.when()):
+            if earlier is not None:
+                earlier.cancel()
+            self._timers[container_id] = self._loop.call_at(due_s, self._examine, container_id, 1)
+
+    def _examine(self, container_id: ContainerId, attempt: int) -> None:
+        if (team := self._teams.get(container_id)) is None:
+            return
+        if team not in self._frozen and _is_waiting(self._cgroup_of(container_id)):
+            others = self._frozen[team] = [one for one, its in self._teams.copy().items() if its == team]
+            self._watch.log("team_frozen", level="warning", team=team, container=container_id, seconds=FROZEN_S)
+            self._set_frozen(others, True)
+            self._loop.call_later(FROZEN_S, self._thaw, team)
+        if attempt < len(WAITS_S):
+            self._timers[container_id] = self._loop.call_later(
+                WAITS_S[attempt], self._examine, container_id, attempt + 1
+            )
+
+    def _thaw(self, team: str) -> None:
+        self._set_frozen(self._frozen.pop(team, ()), False)
+
+    def _set_frozen(self, names: Collection[ContainerId], is_frozen: bool) -> None:
+        for name in names:
+            try:
+                Path(self._cgroup_of(name), "cgroup.freeze").write_text(str(int(is_frozen)))
+            except OSError as error:
+                if Path(self._cgroup_of(name)).exists():  # else it has ended
+                    self._watch.log("freeze_not_set", level="error", container=name, text=str(error))
+
+    def ended(self, container_id: ContainerId) -> Ending:
+        if (timer := self._timers.pop(container_id, None)) is not None:
+            timer.cancel()
+        self._teams.pop(container_id, None)
+        return Ending()
+
+    def cleanup(self, container_id: ContainerId) -> None:
+        self._prepared.pop(container_id, None)
+        self._teams.pop(container_id, None)
+
+    def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
+        """Read the teams, and thaw what an agent that died has left frozen."""
+        for name in kept:
+            with contextlib.suppress(OSError):  # it has no team, or no cgroup any more
+                self._teams[name] = os.getxattr(self._cgroup_of(name), TEAM_ATTRIBUTE).decode()
+        self._set_frozen(tuple(self._teams), False)
+        return ()
+
+    def close(self) -> None:
+        for timer in self._timers.values():
+            timer.cancel()
+        for team in tuple(self._frozen):
+            self._thaw(team)
+
+
+def _is_waiting(cgroup: str) -> bool:
+    """Whether a thread of the cgroup is in uninterruptible sleep."""
+    with contextlib.suppress(OSError), Path(cgroup, "cgroup.threads").open() as threads:  # it may have just ended
+        for thread in itertools.islice(threads, MAX_THREADS):
+            with contextlib.suppress(OSError):
+                if _state_of(int(thread)) == "D":
+                    return True
+    return False
+
+
+def _state_of(thread: int) -> str:
+    """From `status`, because reading `stat` waits for a lock of the process."""
+    return Path(f"/proc/{thread}/status").read_text(errors="replace").partition("\nState:\t")[2][:1]

@@ -164,9 +164,9 @@ class Executors:
         members = (executor.info.resources, *(run.task.resources for run in executor.runs.values()))
         if ports := canonical(one for member in members for one in member.ranges("ports")):
             resources += Resources((Resource("ports", ranges=ports),))
-        container = executor.info.command.container
-        is_on_host = container is None or container.network == "host"
-        closed = closed_ports(owner, access, self._settings, ctx.node) if is_on_host else ()
+        closed = (
+            closed_ports(owner, access, self._settings, ctx.node) if executor.info.command.is_on_host_network else ()
+        )
         resources = with_team_defaults(resources, owner, access, self._settings)
         return UpdateContainer(executor.container_id, resources, limits, closed, team)
 

@@ -34,9 +34,9 @@ class GroupPorts:
     def share(self, run: TaskRun, group: Iterable[Task]) -> None:
         """Note which ports of the other tasks of its `group` the new `run` may bind."""
         assert run.task.command is not None
-        container, access = run.task.command.container, self._workload.access
+        access = self._workload.access
         owner = self._workload.frameworks[run.framework_id].info.principal
-        if access.team_of(owner, run.role) and (container is None or container.network == "host"):
+        if access.team_of(owner, run.role) and run.task.command.is_on_host_network:
             run.group_ports = ranges.subtract(ports_of(group), ports_of((run.task,)))
 
     def narrow_soon(self, ctx: Context, framework_id: FrameworkId, group: str) -> None:

@@ -120,9 +120,9 @@ def with_access(
 
 
 def _off_host_network(launch: LaunchContainer) -> LaunchContainer:
-    container = launch.command.container or ContainerSpec()
-    if container.network != "host":
+    if not launch.command.is_on_host_network:
         return launch
+    container = launch.command.container or ContainerSpec()
     command = replace(launch.command, container=replace(container, network=BRIDGE))
     return replace(launch, command=command, replaces_host_network=True)
 

@@ -32,9 +32,8 @@ class TaskSockets:
         self._order = order
         self._targets = targets
         self._family = socket.AF_INET6 if order.check.ipv6 else socket.AF_INET
-        container = order.launch.command.container
         #: None until the first probe has looked whether the agent gave the task another network than the host's.
-        self._is_on_host: bool | None = None if container is None or container.network == "host" else False
+        self._is_on_host: bool | None = None if order.launch.command.is_on_host_network else False
         self._namespace: int | None = None
         self._spare: list[int] = []
 

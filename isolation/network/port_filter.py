@@ -46,8 +46,7 @@ class PortsIsolator(BaseIsolator):
         self._filtered: set[ContainerId] = set()
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
-        container = launch.command.container
-        if launch.closed_ports and (container is None or container.network == "host"):
+        if launch.closed_ports and launch.command.is_on_host_network:
             self._attach(launch)
         return Contribution()
 

@@ -65,7 +65,7 @@ class LaunchContainer(Message, frozen=True):
     @property
     def avoids_loopback(self) -> bool:
         """Whether it belongs to one of several teams and cannot reach the host's loopback. Nor may its downloads."""
-        return self.has_rivals and self.command.container is not None and self.command.container.network != "host"
+        return self.has_rivals and not self.command.is_on_host_network
 
     @property
     def is_of_a_team(self) -> bool:

@@ -140,6 +140,11 @@ class Command(Value, frozen=True):
         """The container's image; empty if there is none."""
         return "" if self.container is None else self.container.image
 
+    @property
+    def is_on_host_network(self) -> bool:
+        """Whether it asks for the host's network. The access table may give it another."""
+        return self.container is None or self.container.network == "host"
+
 
 class HugePages(Value, frozen=True):
     """A limit on memory in huge pages of one size."""

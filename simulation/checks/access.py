@@ -120,7 +120,7 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} runs as {user!r}")
         if not (self.has_roles(owner, [entry.role], since) or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} runs in the role {entry.role!r}")
-        is_on_host = launch.command.container is None or launch.command.container.network == "host"
+        is_on_host = launch.command.is_on_host_network
         if is_on_host and all(_has_only_bridge(table, owner) for table in self.tables[since:]):
             self.fail(f"a task of {owner!r} runs on the host's network")
         team = launch.team_name

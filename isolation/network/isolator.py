@@ -38,7 +38,6 @@ from mesos_actor.isolation.network.plan import (
 from mesos_actor.isolation.network.rules import no_rules, rules
 from mesos_actor.isolation.network.watch import Action
 from mesos_actor.isolation.pipeline.isolator import (
-    NETWORK_ISOLATOR,
     BaseIsolator,
     Contribution,
     IsolatorContext,
@@ -90,7 +89,8 @@ class NetworkIsolator(BaseIsolator):
     """Manages the bridge. `key` (8 hex digits) identifies the agent on its host. Raises InvalidInput for a bad
     subnet."""
 
-    name = NETWORK_ISOLATOR
+    name = "network"
+    makes_networks = True
 
     def __init__(self, work_dir: Path, key: str, subnet: str = DEFAULT_SUBNET, host: NetworkHost | None = None) -> None:
         try:

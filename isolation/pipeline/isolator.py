@@ -41,9 +41,6 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
 from mesos_actor.protocol.messages.values import NO_LIMITS, Statistics
 
-NETWORK_ISOLATOR = "network"
-"""The name of the isolator that implements the network `bridge`."""
-
 
 class IsolatorError(MesosActorError):
     """An isolator cannot fulfil a request. `reason` is a ContainerFailed reason; the message gives the rejected request
@@ -110,6 +107,8 @@ class Isolator(Protocol):
     """Whether it enforces LaunchContainer.limits. If no isolator does, a launch with limits fails."""
     makes_containers: bool
     """Whether it implements Command.container. If no isolator does, a launch with a container fails."""
+    makes_networks: bool
+    """Whether it implements the network `bridge`. If no isolator does, a launch with `replaces_host_network` fails."""
 
     def start(self, watch: IsolatorContext) -> None:
         """Initialize at agent startup, on the running asyncio loop. Raises MesosActorError if the host lacks
@@ -158,6 +157,7 @@ class BaseIsolator:
     name = "base"
     keeps_limits = False
     makes_containers = False
+    makes_networks = False
 
     def start(self, watch: IsolatorContext) -> None:
         return
@@ -268,7 +268,7 @@ class Isolation:
             )
 
     def _check_container(self, launch: LaunchContainer) -> None:
-        if launch.replaces_host_network and all(one.name != NETWORK_ISOLATOR for one in self._isolators):
+        if launch.replaces_host_network and not any(one.makes_networks for one in self._isolators):
             raise IsolatorError(
                 "spawn",
                 "network: the access table keeps this task off the host's network, and this agent has no other; start "

@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address, Node, node_of
+from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.agents import UpdateAccess
 from mesos_actor.protocol.messages.registry import AccessRecord
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.ranges import Ranges, canonical, subtract
+from mesos_actor.protocol.resources.ranges import Ranges, canonical
 from mesos_actor.protocol.senders import Sender
 
 ACCESS_KEY = "access"
@@ -32,16 +32,6 @@ def with_team_defaults(resources: Resources, owner: str, access: Access, setting
         return resources
     share_mib = total.disk_bytes() * resources.mem_bytes() // total.mem_bytes() >> 20
     return resources + Resources.of(disk=max(share_mib, MIN_DEFAULT_DISK_MIB))
-
-
-def closed_ports(owner: str, access: Access, settings: AgentSettings, node: Node, group: Iterable[Task] = ()) -> Ranges:
-    """Return the ports that a team's container may not take from others: those that the agent on `node` offers, and
-    those on which it and the masters listen. The tasks of a `group` may use each other's."""
-    if not access.enforced or access.has(owner, "all"):
-        return ()
-    numbers = (one.rpartition(":")[2] for one in (node, settings.http_endpoint, *map(node_of, settings.masters)))
-    listening = ((int(number), int(number)) for number in numbers if number.isdecimal() and int(number) < 1 << 16)
-    return subtract(canonical((*settings.resources.ranges("ports"), *listening)), ports_of(group))
 
 
 def ports_of(tasks: Iterable[Task]) -> Ranges:

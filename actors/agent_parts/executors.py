@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.container_sizes import size_of, with_size
 from mesos_actor.actors.agent_parts.executor_updates import KILLED_QUEUED, ExecutorUpdates
 from mesos_actor.actors.agent_parts.launches import (
     CONTAINERIZER,
@@ -42,7 +42,7 @@ from mesos_actor.protocol.ids import (
     node_of,
 )
 from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer, UpdateContainer
+from mesos_actor.protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer
 from mesos_actor.protocol.messages.executors import (
     ExecutorRegistered,
     ExecutorUpdate,
@@ -55,9 +55,6 @@ from mesos_actor.protocol.messages.executors import (
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
 from mesos_actor.protocol.messages.values import ExecutorInfo, Status, Task
 from mesos_actor.protocol.ownership import PREEMPTION, TRUSTED, may_act_for
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.entry import Resource
-from mesos_actor.protocol.resources.ranges import canonical
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
@@ -134,11 +131,9 @@ class Executors:
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
             launch = with_access(launch, self._workload.access, framework.info.principal, order.secrets)
-            told = executor.size_told = self._update_of(ctx, executor)
-            owner = framework.info.principal
-            size = with_team_defaults(launch.resources, owner, self._workload.access, self._settings)
-            launch = replace(launch, closed_ports=told.closed_ports, team_name=told.team_name, after=after)
-            ctx.send(CONTAINERIZER, replace(launch, resources=size, principal=owner))
+            executor.size_told = size_of(executor, self._workload, self._settings, ctx.node)
+            launch = with_size(launch, executor.size_told)
+            ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal, after=after))
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:
             return "The executor is being ended"
@@ -149,26 +144,10 @@ class Executors:
     def resize(self, ctx: Context, executor: Executor) -> None:
         """Resize the container to the total resources of the executor and its tasks, if that total has changed."""
         if executor.container_id in self._workload.containers:
-            update = self._update_of(ctx, executor)
+            update = size_of(executor, self._workload, self._settings, ctx.node)
             if update != executor.size_told:
                 executor.size_told = update
                 ctx.send(CONTAINERIZER, update)
-
-    def _update_of(self, ctx: Context, executor: Executor) -> UpdateContainer:
-        """The container's present size. It includes the ports of the executor and its tasks, if they are limited or
-        published."""
-        resources, limits = executor.total.now()
-        access, owner = self._workload.access, self._workload.frameworks[executor.framework_id].info.principal
-        if not (team := access.team_of(owner, executor.role)) and not executor.has_published_ports:
-            return UpdateContainer(executor.container_id, resources, limits)
-        members = (executor.info.resources, *(run.task.resources for run in executor.runs.values()))
-        if ports := canonical(one for member in members for one in member.ranges("ports")):
-            resources += Resources((Resource("ports", ranges=ports),))
-        closed = (
-            closed_ports(owner, access, self._settings, ctx.node) if executor.info.command.is_on_host_network else ()
-        )
-        resources = with_team_defaults(resources, owner, access, self._settings)
-        return UpdateContainer(executor.container_id, resources, limits, closed, team)
 
     @timer(RESIZE_TIMER)
     def on_resize_timer(self, ctx: Context, name: str) -> None:

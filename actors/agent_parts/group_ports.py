@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mesos_actor.actors.access.agent_access import closed_ports, ports_of, with_team_defaults
+from mesos_actor.actors.access.agent_access import ports_of
 from mesos_actor.actors.actor import Context
+from mesos_actor.actors.agent_parts.container_sizes import size_of
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.containers import UpdateContainer
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.resources import ranges
 
@@ -60,10 +60,4 @@ class GroupPorts:
             for run in live:
                 if (left := ranges.intersect(run.group_ports, held)) != run.group_ports:
                     run.group_ports = left
-                    ctx.send(CONTAINERIZER, self._update_of(ctx, run))
-
-    def _update_of(self, ctx: Context, run: TaskRun) -> UpdateContainer:
-        access, owner = self._workload.access, self._workload.frameworks[run.framework_id].info.principal
-        size = with_team_defaults(run.task.resources - run.task.resources.volumes(), owner, access, self._settings)
-        closed = ranges.subtract(closed_ports(owner, access, self._settings, ctx.node, (run.task,)), run.group_ports)
-        return UpdateContainer(run.container_id, size, run.task.limits, closed, access.team_of(owner, run.role))
+                    ctx.send(CONTAINERIZER, size_of(run, self._workload, self._settings, ctx.node))

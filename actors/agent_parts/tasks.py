@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.agent_access import closed_ports, with_team_defaults
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.container_sizes import size_of, with_size
 from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
 from mesos_actor.actors.agent_parts.executors import Executors
 from mesos_actor.actors.agent_parts.group_fate import members_to_kill, sidecar_failure
@@ -224,12 +224,10 @@ class Tasks:
         if self._http_endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
         if command.secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
-            access, owner = self._workload.access, framework.info.principal
-            size = with_team_defaults(launch.resources, owner, access, self._settings)
-            closed = closed_ports(owner, access, self._settings, ctx.node, order.tasks if task.group else ())
-            team = access.team_of(owner, role)
-            launch = replace(launch, resources=size, principal=owner, closed_ports=closed, team_name=team, after=after)
-            launch = with_access(launch, access, owner, order.secrets)
+            owner = framework.info.principal
+            launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node))
+            launch = replace(launch, principal=owner, after=after)
+            launch = with_access(launch, self._workload.access, owner, order.secrets)
         (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
 
     def _assign(

@@ -28,6 +28,7 @@ from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import (
     StatusUpdates,
 )
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.agent_parts.task_queues import TaskQueues
 from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
@@ -82,6 +83,7 @@ PARTS = (
     StatusUpdates,
     Executors,
     Tasks,
+    TaskKills,
     TaskQueues,
     ClientRequests,
     DiskPressure,
@@ -117,6 +119,7 @@ class Agent(Actor):
         self.tasks = Tasks(
             settings, self.registration, self.reports, self.executors, self.workload, self.resources, self.queues
         )
+        kills = self.tasks.kills
         self.accountant = self.reports.accountant
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
         self.questions = ClientRequests(settings, self.workload)
@@ -125,7 +128,7 @@ class Agent(Actor):
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
-        self.lending = Oversubscription(settings, self.workload, self.questions, self.tasks, self._tell_conditions)
+        self.lending = Oversubscription(settings, self.workload, self.questions, kills, self._tell_conditions)
         self._ending = ""
         self._polls_left = 0
         parts = (self.registration, self.reports, self.executors, self.tasks, self.questions, self.disk, self.sessions)
@@ -135,7 +138,8 @@ class Agent(Actor):
                 *parts,
                 self.checks,
                 self.sessions.audit,
-                self.tasks.delays,
+                kills,
+                kills.delays,
                 self.tasks.group_ports,
                 self.queues,
                 self.access,
@@ -294,7 +298,7 @@ class Agent(Actor):
         """The master rejects this agent: report why and exit. With `end_tasks`, terminate all tasks first."""
         if message.end_tasks and self.workload.containers:
             self.registration.leave(ctx)
-            self.tasks.end_all(ctx)
+            self.tasks.kills.end_all(ctx)
             self._ending = message.text
             self._polls_left = END_POLLS
             ctx.set_timer(END_TIMER, END_POLL_US)

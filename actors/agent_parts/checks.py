@@ -29,7 +29,7 @@ class Checks:
 
     def __init__(self, reports: StatusUpdates, tasks: Tasks, sessions: ExecSessions, workload: Workload) -> None:
         self._reports = reports
-        self._tasks = tasks
+        self._kills = tasks.kills
         self._sessions = sessions
         self._workload = workload
         tasks.check_listeners.append(self.start)
@@ -56,7 +56,7 @@ class Checks:
             self.report(ctx, run.container_id)
         if state.fatal_failure:
             ctx.log("unhealthy", task=run.task.task_id, framework=run.framework_id, text=text)
-            self._tasks.kill(ctx, run, run.task.kill_grace_ms)
+            self._kills.kill(ctx, run, run.task.kill_grace_ms)
 
     @timer(REPORT_TIMER)
     def report(self, ctx: Context, name: str) -> None:

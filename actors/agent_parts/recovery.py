@@ -168,7 +168,7 @@ class Recovery:
                 self._recover_executor(ctx, entry, fate)
             elif fate is None:
                 self._reports.end(ctx, entry, absent_outcome(_was_seen(entry.stream)))
-                self._tasks.kill_group(ctx, entry.framework_id, entry.task.group)
+                self._tasks.kills.kill_group(ctx, entry.framework_id, entry.task.group)
             elif fate.running:
                 self._recover_running(ctx, entry)
             else:
@@ -187,7 +187,7 @@ class Recovery:
         """Recover a running task. No update is needed, unless RUNNING was never reported or a kill was in progress."""
         if run.stream.state is TaskState.KILLING:
             grace_ms = run.stream.kill_grace_ms
-            self._tasks.kill(ctx, run, max(0, run.task.kill_grace_ms) if grace_ms is None else grace_ms)
+            self._tasks.kills.kill(ctx, run, max(0, run.task.kill_grace_ms) if grace_ms is None else grace_ms)
         self._tasks.running(ctx, run)
         if run.stream.running_since_us:
             self._tasks.limit(ctx, run)

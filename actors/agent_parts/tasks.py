@@ -1,6 +1,6 @@
-"""The life cycle of a task on an agent: accepted, launched, running, possibly killed, ended.
+"""The life cycle of a task on an agent: accepted, launched, running, ended. task_kills.py has the kills.
 
-Source: Mesos src/slave/slave.cpp `runTask`, `killTask`, `shutdownFramework`; src/launcher/executor.cpp.
+Source: Mesos src/slave/slave.cpp `runTask`; src/launcher/executor.cpp.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.container_sizes import size_of, with_size
 from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
 from mesos_actor.actors.agent_parts.executors import Executors
-from mesos_actor.actors.agent_parts.group_fate import members_to_kill, sidecar_failure
+from mesos_actor.actors.agent_parts.group_fate import sidecar_failure
 from mesos_actor.actors.agent_parts.group_ports import GroupPorts
 from mesos_actor.actors.agent_parts.launches import (
     CONTAINERIZER,
@@ -27,18 +27,18 @@ from mesos_actor.actors.agent_parts.launches import (
     with_access,
     with_mesos_environment,
 )
-from mesos_actor.actors.agent_parts.lingering import MAX_LINGER_US, containers_of, in_the_way, is_of_a_team
+from mesos_actor.actors.agent_parts.lingering import in_the_way
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.retained_data import TOO_MUCH_RETAINED
-from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.agent_parts.status_updates import COMPLETION_TIMER, StatusUpdates
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.agent_parts.task_queues import TaskQueues
 from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.reservations.agent_resources import AgentResources
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error
-from mesos_actor.protocol.messages.agents import KillTaken, KillTask, RunTasks, ShutdownExecutor, ShutdownFramework
+from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.check_values import CheckState
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
@@ -91,8 +91,8 @@ class Tasks:
         self._reports = reports
         self._executors = executors
         self._workload = workload
-        self.delays = ShutdownDelays(workload)
         self.group_ports = GroupPorts(settings, workload)
+        self.kills = TaskKills(reports, executors, workload, queues, self.group_ports)
         #: Called with every exit of a container, possibly more than once.
         self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
         #: Called when a command task with checks has started, or is found running after a restart.
@@ -153,7 +153,7 @@ class Tasks:
         if framework.groups:
             for task in message.tasks:
                 if task.group and task.task_id not in framework.runs:
-                    self.kill_group(ctx, framework_id, task.group)
+                    self.kills.kill_group(ctx, framework_id, task.group)
         for executor, tasks in for_executors.values():
             self._executors.resize(ctx, executor)
             self._executors.deliver(ctx, executor, tasks)
@@ -317,112 +317,6 @@ class Tasks:
             if run.executor.address:
                 run.executor.send(ctx, KillExecutorTask(run.task.task_id, run.kill_grace_ms))
 
-    # -- kill -------------------------------------------------------------------------------------------------------
-
-    @handles(KillTask, sender=Sender.LEADER)
-    def on_kill(self, ctx: Context, sender: Address, message: KillTask) -> None:
-        self._end_by_order(ctx, sender, message)
-        if message.killed_by:
-            ctx.send(sender, KillTaken(message.framework_id, message.task_id))
-
-    def _end_by_order(self, ctx: Context, sender: Address, message: KillTask) -> None:
-        """Kill a task. A repeat can only shorten the grace period, which the containerizer and executor enforce."""
-        run = self._workload.run(message.framework_id, message.task_id)
-        if run is None:
-            if self._queues.kill(ctx, message):
-                return
-            if (message.framework_id, message.task_id) not in self._reports.streams.streams:
-                text = "The agent does not know this task"
-                self._reports.drop_once(
-                    ctx, sender, message.framework_id, message.task_id, Reason.EXECUTOR_TERMINATED, text
-                )
-            return
-        if run.stream.terminal:
-            return
-        run.killed_by = message.killed_by or run.killed_by
-        run.owes_delay &= message.grace_ms != 0
-        grace_ms = message.grace_ms if message.grace_ms >= 0 else max(0, run.task.kill_grace_ms)
-        if run.executor is not None:
-            self._executors.kill(ctx, run.executor, run, grace_ms)
-        else:
-            self.kill(ctx, run, grace_ms)
-
-    def kill(self, ctx: Context, run: TaskRun, grace_ms: int) -> None:
-        """Kill a command task. KILLING is reported once, and only after RUNNING was reported."""
-        earlier_ms = run.stream.kill_grace_ms
-        run.kill_grace_ms = grace_ms
-        run.stream.kill_grace_ms = grace_ms if earlier_ms is None else min(grace_ms, earlier_ms)
-        if run.stream.state is TaskState.RUNNING:
-            self._reports.send_state(ctx, run, TaskState.KILLING)
-        elif run.owes_delay and run.stream.state is TaskState.KILLING and run.stream.kill_grace_ms != earlier_ms:
-            # During the delay, the launcher does not know the grace period yet.
-            ctx.persist(run.stream.record_key, self._reports.streams.save(run.stream))
-        if not self.delays.postpone(ctx, run, grace_ms):
-            ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
-
-    def kill_group(
-        self, ctx: Context, framework_id: FrameworkId, group: str, has_failed: bool = True, failure: str = ""
-    ) -> None:
-        """Kill the tasks of a group that must end because another has ended. With a `failure`, they end as FAILED."""
-        self.group_ports.narrow_soon(ctx, framework_id, group)
-        framework = self._workload.frameworks.get(framework_id)
-        if framework is None or framework.leaving:
-            return
-        for run in members_to_kill(framework.groups.get(group, {}).values(), has_failed):
-            run.stream.sidecar_failure = failure if run.kill_grace_ms is None else ""
-            # Also for a task that is still staging: a restarted agent resumes a kill only from this state.
-            self._reports.send_state(ctx, run, TaskState.KILLING, message="Another task of its group has ended")
-            self.kill(ctx, run, max(0, run.task.kill_grace_ms))
-
-    @handles(ShutdownExecutor, sender=Sender.LEADER)
-    def on_shutdown_executor(self, ctx: Context, _sender: Address, message: ShutdownExecutor) -> None:
-        """Shut down a custom executor, or kill the tasks that Mesos' default or command executor would run."""
-        framework, name = self._workload.frameworks.get(message.framework_id), message.executor_id
-        if framework is None:
-            return
-        if name in framework.executors:
-            end = self._executors.preempt if message.preempt else self._executors.shut_down_reliably
-            end(ctx, framework.executors[name])
-            return
-        if message.preempt:
-            return  # it has ended, and a task of the same name is not meant
-        for task_id in framework.group_executors.get(name, (TaskId(name),)):
-            run = framework.runs.get(task_id)
-            if run is not None and run.task.command is not None and not run.stream.terminal:
-                self.kill(ctx, run, max(0, run.task.kill_grace_ms))
-
-    @handles(ShutdownFramework, sender=Sender.LEADER)
-    def on_shutdown_framework(self, ctx: Context, _sender: Address, message: ShutdownFramework) -> None:
-        self.shut_down_framework(ctx, message.framework_id)
-
-    def shut_down_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
-        """Terminate all tasks and executors of a removed framework, and stop sending their updates."""
-        self._queues.forget_framework(ctx, framework_id)
-        self._reports.forget_framework(ctx, framework_id)
-        framework = self._workload.frameworks.get(framework_id)
-        if framework is None or framework.leaving:
-            return
-        framework.leaving, framework.left_us = True, ctx.now_us
-        for run in list(framework.runs.values()):
-            if run.executor is None:
-                grace_ms = max(0, run.task.kill_grace_ms)
-                ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
-        for executor in list(framework.executors.values()):
-            self._executors.shut_down(ctx, executor)
-        if is_of_a_team(self._workload, framework):
-            ctx.set_timer(f"lingering:{framework_id}", MAX_LINGER_US)
-
-    @timer("lingering")
-    def on_lingering_timer(self, ctx: Context, framework_id: str) -> None:
-        if (framework := self._workload.frameworks.get(FrameworkId(framework_id))) is not None and framework.leaving:
-            for name in containers_of(framework):
-                ctx.send(CONTAINERIZER, KillContainer(name, 0))
-
-    def end_all(self, ctx: Context) -> None:
-        """Terminate all tasks and executors, as if every framework had been removed."""
-        for framework_id in list(self._workload.frameworks):
-            self.shut_down_framework(ctx, framework_id)
-
     # -- the end ----------------------------------------------------------------------------------------------------
 
     def failed(self, ctx: Context, message: ContainerFailed) -> None:
@@ -470,7 +364,7 @@ class Tasks:
         self._reports.forget_container(ctx, run)
         if run.task.group:
             has_failed = outcome.state is not TaskState.FINISHED
-            self.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))
+            self.kills.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))
         elif self._queues.behind and (following := self._queues.next_order(ctx, run)):
             order, container_id = following
             self.run(ctx, order, container_id)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts.client_requests import ClientRequests
-from mesos_actor.actors.agent_parts.tasks import Tasks
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.settings import AgentSettings
@@ -43,13 +43,13 @@ class Oversubscription:
         settings: AgentSettings,
         workload: Workload,
         requests: ClientRequests,
-        tasks: Tasks,
+        kills: TaskKills,
         changed: Callable[[Context], None],
     ) -> None:
         self._settings = settings
         self._workload = workload
         self._requests = requests
-        self._tasks = tasks
+        self._kills = kills
         self._changed = changed
         self._totals = tuple(map(settings.resources.scalar, KINDS))
         #: container -> (its last measurement, how many there have been)
@@ -101,7 +101,7 @@ class Oversubscription:
                 ctx.log("revocable_task_preempted", task=run.task.task_id, framework=run.framework_id)
                 self._workload.counters.executors_preempted += 1
                 run.killed_by, run.owes_delay = PREEMPTION, False
-                self._tasks.kill(ctx, run, min(max(0, run.task.kill_grace_ms), MAX_GRACE_MS))
+                self._kills.kill(ctx, run, min(max(0, run.task.kill_grace_ms), MAX_GRACE_MS))
 
     def _report(self, ctx: Context) -> None:
         entries = []

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors import agent
-from mesos_actor.actors.agent_parts import tasks as agent_tasks
-from mesos_actor.actors.agent_parts.tasks import Tasks
+from mesos_actor.actors.agent_parts import task_kills
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.gateway_parts.subscriptions.task_groups import group_of
 from mesos_actor.actors.master_parts import launches
 from mesos_actor.protocol.errors import InvalidInput
@@ -108,7 +108,7 @@ def test_a_sidecar_ends_last_and_its_failure_is_the_groups(
 
 
 def test_planted_bug_a_sidecar_outlives_its_group(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agent_tasks, "members_to_kill", lambda *_: [])
+    monkeypatch.setattr(task_kills, "members_to_kill", lambda *_: [])
 
     with pytest.raises(InvariantViolation, match="groups-share-their-fate"):
         ends(with_sidecar("true", "sleep 999"))
@@ -160,7 +160,9 @@ def test_an_executor_that_needs_a_container_or_a_process_is_refused(change: dict
         group_of({"executor": executor, "task_group": {}}, "f", None, "g")
 
 
-@pytest.mark.parametrize(("owner", "name", "second"), [(Tasks, "kill_group", "false"), (launches, "group_error", "\0")])
+@pytest.mark.parametrize(
+    ("owner", "name", "second"), [(TaskKills, "kill_group", "false"), (launches, "group_error", "\0")]
+)
 def test_planted_bugs(monkeypatch: pytest.MonkeyPatch, owner: object, name: str, second: str) -> None:
     monkeypatch.setattr(owner, name, lambda *_: None)
 

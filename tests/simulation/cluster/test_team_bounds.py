@@ -13,8 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.agent_parts import recovery, retained_data
-from mesos_actor.actors.agent_parts import tasks as agent_tasks
+from mesos_actor.actors.agent_parts import recovery, retained_data, task_kills
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
@@ -307,7 +306,7 @@ def test_a_removed_frameworks_task_lingers_only_briefly_and_in_nobodys_way(
         sim.until(lambda: TaskState.RUNNING in mine.states(role), 10)
         return mine
 
-    monkeypatch.setattr(agent_tasks, "MAX_LINGER_US", 30_000_000)
+    monkeypatch.setattr(task_kills, "MAX_LINGER_US", 30_000_000)
     sim = among_teams(0, default_limit_permille=1_000)
     sim.add_agent("cpus:4;mem:1024;ports:[7-8]", runs=lambda _: Run(duration_us=None, ignores_term=True))
     assert ask(sim, "eve", Teardown(start("eve", "lab", "cpus:1;mem:512;ports:[7-7]").framework.framework_id, ID)).ok

@@ -1,0 +1,240 @@
+"""The pipeline's table of containers, kept equal to the launcher's through its events, listings and recoveries."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from mesos_actor.isolation.launcher.client import LauncherClient
+from mesos_actor.isolation.pipeline.answers import NOT_KNOWN, RECORD_LOST, exit_of, recovered_of, with_cause
+from mesos_actor.isolation.pipeline.cleanup import Cleaner
+from mesos_actor.isolation.pipeline.exit_reports import ExitReporter
+from mesos_actor.isolation.pipeline.isolator import Isolation, Limitation
+from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name
+from mesos_actor.protocol.ids import ContainerId, OperationId
+from mesos_actor.protocol.messages.containers import (
+    ContainerExited,
+    ContainersRecovered,
+    ContainerStarted,
+    FileData,
+    LaunchContainer,
+    RecoverContainers,
+)
+from mesos_actor.protocol.ports import Outlet
+
+
+class Container:
+    """`exit` is set when it has ended, `pid` while it runs; neither: it is being prepared or launched."""
+
+    __slots__ = ("asked", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery")
+
+    def __init__(self, launch: LaunchContainer | None, recovery: int = 0) -> None:
+        self.launch = launch
+        #: The number of RecoverContainers received before the launch. Those cannot make it an orphan.
+        self.recovery = recovery
+        self.pid = 0
+        self.exit: ContainerExited | None = None
+        #: While it is prepared on a thread, and not sent to the launcher yet: the event that cancels the preparation.
+        self.preparing: threading.Event | None = None
+        #: The limit that it was killed for.
+        self.limitation: Limitation | None = None
+        #: A kill was requested explicitly, which takes precedence over an earlier limit violation.
+        self.asked = False
+        #: Killed because the agent did not claim it. Its exit is not reported.
+        self.orphan = False
+
+
+class ContainerTable:
+    """The containers and the client of their launcher, which works in `directory`. Reports starts and exits."""
+
+    def __init__(self, directory: Path, isolation: Isolation, launcher_idle_s: float) -> None:
+        self._isolation = isolation
+        self.client = LauncherClient(directory, self._on_event, self._on_listed, launcher_idle_s)
+        #: Containers by id, in order of launch or discovery. The pipeline adds at most MAX_CONTAINERS.
+        self.containers: dict[ContainerId, Container] = {}
+        #: Whether the launcher has listed its containers since we started.
+        self.listed = False
+        self._forgotten: list[str] = []
+        self._recovered = False
+        self._waiting: RecoverContainers | None = None
+        self._recoveries = 0
+
+    def start(self, outlet: Outlet, ends: ExitReporter, cleaner: Cleaner) -> None:
+        """Find or start the launcher. Raises OSError when its directory cannot be used."""
+        self._outlet, self._ends, self._cleaner = outlet, ends, cleaner
+        self.client.start(outlet)
+
+    def flush(self, at_once: bool = False) -> None:
+        """Send the waiting orders to the launcher."""
+        if self._forgotten:
+            self.client.forget(self._forgotten, may_wait=not at_once)
+            self._forgotten = []
+        self.client.flush_urgent()
+
+    def is_live(self, container_id: ContainerId) -> bool:
+        """Whether the container, or the sandbox of this name, may be in use. Thread-safe."""
+        if not self.listed:
+            return True
+        container = self.containers.get(container_id)
+        if container is None and len(container_id) > LONG_NAME:
+            for known_id, known in list(self.containers.items()):
+                if len(known_id) > LONG_NAME and directory_name("container_id", known_id) == container_id:
+                    container = known
+        return container is not None and container.exit is None
+
+    def add(self, launch: LaunchContainer) -> None:
+        """Track a container that is about to be prepared."""
+        self.containers[launch.container_id] = Container(launch, self._recoveries)
+
+    def forget(self, container_id: ContainerId) -> None:
+        """Remove and clean up a container that has exited. The next `flush` tells the launcher."""
+        del self.containers[container_id]
+        self._forgotten.append(container_id)
+        self._cleaner.add(container_id)
+
+    def fail(self, container_id: ContainerId, reason: str, text: str) -> None:
+        """Remove and clean up a container whose command never ran, and report that."""
+        self.containers.pop(container_id, None)
+        self._cleaner.add(container_id)
+        self._ends.tell_failed(container_id, reason, text)
+
+    # -- events from the launcher -----------------------------------------------------------------------------------
+
+    def _on_event(self, event: dict[str, Any]) -> None:
+        container_id = ContainerId(event["id"])
+        container = self.containers.get(container_id)
+        kind = event["k"]
+        if kind == "started":
+            if container is None:
+                self._outlet.log("orphan_killed", level="warning", container=container_id, pid=event["pid"])
+                self.client.kill(container_id, 0)
+            elif not container.orphan:
+                container.pid = event["pid"]
+                self._isolation.started(container_id, container.pid)
+                self._ends.tell(ContainerStarted(container_id, container.pid))
+        elif kind == "failed":
+            if container is not None and container.orphan:
+                del self.containers[container_id]
+            elif container is not None:
+                self.fail(container_id, event["reason"], event["text"])
+        elif kind == "taken":
+            size, operation = event["size"], OperationId(event["operation"])
+            self._ends.tell(FileData(operation, size, size, error=event["text"], closed=event["closed"]))
+        elif kind == "exited":
+            if container is None:
+                self._forget_soon(container_id)
+                if event["text"] == NOT_KNOWN:
+                    self._ends.tell(exit_of(event))
+            else:
+                self.ended(container, exit_of(event))
+
+    def ended(self, container: Container, exited: ContainerExited) -> None:
+        """Record and report an exit. An orphan is removed instead."""
+        if container.orphan:
+            del self.containers[exited.container_id]
+            self._forget_soon(exited.container_id)
+            return
+        exited = self._with_cause(container, exited)
+        container.exit = exited
+        container.launch = None
+        self._ends.tell_end(exited)
+
+    def _with_cause(self, container: Container, exited: ContainerExited) -> ContainerExited:
+        if exited.killed and not container.asked and container.limitation is not None:
+            exited = replace(exited, killed=False)
+        return with_cause(exited, self._isolation.ended(exited.container_id), container.limitation)
+
+    def exits(self) -> Iterable[ContainerExited]:
+        """The exits that the agent has not forgotten yet."""
+        return (c.exit for c in self.containers.values() if c.exit is not None and not c.orphan)
+
+    def _forget_soon(self, container_id: ContainerId) -> None:
+        if not self._forgotten:
+            self._outlet.call_later(0, lambda: self.flush(at_once=True))
+        self._forgotten.append(container_id)
+        self._cleaner.add(container_id)
+
+    def _on_listed(self, listing: list[dict[str, Any]]) -> None:
+        """Reconcile with the complete container list of a newly connected launcher."""
+        held = {entry["id"] for entry in listing}
+        for container_id, container in list(self.containers.items()):
+            if container.pid and container.exit is None and container_id not in held:
+                text = "the launcher has no record of it; exit status cannot be known"
+                self.ended(container, ContainerExited(container_id, text=text))
+        for entry in listing:
+            self._on_entry(ContainerId(entry["id"]), entry)
+        self.listed = True
+        if self._waiting is not None:
+            waiting, self._waiting = self._waiting, None
+            self._recover(waiting)
+
+    def _on_entry(self, container_id: ContainerId, entry: dict[str, Any]) -> None:
+        container = self.containers.get(container_id)
+        if container is None and self._recovered:
+            # The launcher missed our `forget`, or another client launched this container.
+            container = Container(None)
+            container.orphan = True
+            self.containers[container_id] = container
+            if not entry["ended"]:
+                self.client.kill(container_id, 0)
+        elif container is None:
+            container = self.containers[container_id] = Container(None)
+        elif not container.pid and container.exit is None and entry["pid"] and container.launch is not None:
+            self._ends.tell(ContainerStarted(container_id, entry["pid"]))
+        container.pid = entry["pid"]
+        if container.pid and not entry["ended"] and not container.orphan:
+            self._isolation.started(container_id, container.pid)
+        if entry["ended"] and container.exit is None:
+            if container.launch is None and not container.orphan and not self._recovered:
+                container.exit = self._with_cause(container, exit_of(entry))  # reported on request
+            else:
+                self.ended(container, exit_of(entry))
+
+    # -- recovering -------------------------------------------------------------------------------------------------
+
+    def on_recover(self, message: RecoverContainers) -> None:
+        """Answer once the launcher has listed its containers, and kill those that the agent does not claim."""
+        self._recoveries += 1
+        if self.listed:
+            self._recover(message)
+        else:
+            self._waiting = message
+
+    def _recover(self, message: RecoverContainers) -> None:
+        self._recovered = True
+        self._ends.hold_back(False)
+        asked = set(message.container_ids)
+        for container_id, container in list(self.containers.items()):
+            judged = container.recovery < self._recoveries and not container.orphan
+            if judged and container_id not in asked:
+                self._make_orphan(container_id, container)
+        found = []
+        for container_id in message.container_ids:
+            known = self.containers.get(container_id)
+            if known is not None and (known.pid or known.exit is not None):
+                found.append(recovered_of(container_id, known.pid, known.exit))
+            elif known is None and self.client.damage:
+                # The container may have run or still be running. Kill it, because it can no longer be supervised.
+                self.client.kill(container_id, 0)
+                text = f"{RECORD_LOST}: {self.client.damage}"
+                found.append(recovered_of(container_id, 0, ContainerExited(container_id, text=text)))
+        for left in self._isolation.recover(tuple(self.containers)):
+            self._outlet.log("leftover_of_a_former_life", level="warning", container=left)
+            self._cleaner.add(left)
+        self._ends.tell(ContainersRecovered(tuple(found)))
+        self._ends.repeat_later()
+
+    def _make_orphan(self, container_id: ContainerId, container: Container) -> None:
+        container.orphan = True
+        if container.exit is not None:
+            self.ended(container, container.exit)
+        elif container.preparing:
+            container.preparing.set()
+            del self.containers[container_id]
+        else:
+            self._outlet.log("orphan_killed", level="warning", container=container_id, pid=container.pid)
+            self.client.kill(container_id, 0)

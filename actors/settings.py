@@ -123,6 +123,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """Where the work directory is."""
     boot_id: str = ""
     """The host's boot id, which the daemon fills in."""
+    processors: int | None = None
+    """The number of processors that it may use, which the daemon fills in; None: unknown."""
     moved: bool = False
     """The work directory was moved here from another machine or disk, and is no longer used there."""
     docker_volumes: tuple[str, ...] = ()
@@ -153,7 +155,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     condition clears at twice this value."""
     oversubscription_permille: int = 0
     """The share of its cpus and mem up to which the agent lends unused resources to revocable tasks, such as 800. Above
-    this real usage it preempts them. 0: nothing is lent."""
+    this real usage it preempts them. 0: nothing is lent. Among several teams, only cpus are lent."""
     oversubscription_interval_ms: int = 2_000
     """Interval of the measurements for that (Mesos: --oversubscribed_resources_interval, 15 s)."""
     usage_interval_ms: int = 1_000

@@ -23,6 +23,7 @@ from mesos_actor.simulation.checks.history import HISTORY
 from mesos_actor.simulation.checks.hosts import CordonsAreRespected
 from mesos_actor.simulation.checks.intruder import INTRUSION, SandboxesArePrivate
 from mesos_actor.simulation.checks.jobs import JOBS
+from mesos_actor.simulation.checks.lending import LENDING
 from mesos_actor.simulation.checks.machines import MACHINES
 from mesos_actor.simulation.checks.orders import ORDERS
 from mesos_actor.simulation.checks.placement import CopiesKeepTheirDistance
@@ -56,6 +57,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *ACCESS,
     CordonsAreRespected,
     *SHARING,
+    *LENDING,
     *TEAM_SHARES,
     *STARVATION,
     QuarantineNeedsEvidence,

@@ -52,6 +52,7 @@ from mesos_actor.protocol.messages.values import NO_LIMITS, Task
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.validation.team_limits import pinning_error
 
 NO_LIMITS_HERE = (
     "The task has limits, and this agent keeps none (it was started with --isolation process): launch it without "
@@ -144,6 +145,11 @@ class Tasks:
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
             elif not self._keeps_limits and _has_limits(task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
+            elif access.has_rivals and (problem := self._pinning_error(framework, message.role, task)):
+                # Not DROPPED: its framework would launch it here again at once.
+                self._reports.drop(
+                    ctx, framework_id, task.task_id, Reason.NO_FREE_PROCESSORS, problem, TaskState.FAILED
+                )
             elif has_operations and (problem := self._resources.refusal(task, version, framework)):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.CONTAINER_LAUNCH_FAILED, problem)
             elif task.command is not None:
@@ -176,6 +182,11 @@ class Tasks:
             return f"The agent holds {MAX_TASKS_PER_TEAM} tasks of this team, the most that it may"
         is_admitted = not is_shared or self._reports.retained.admits_task(principal, task, ctx.now_us)
         return "" if is_admitted else TOO_MUCH_RETAINED
+
+    def _pinning_error(self, framework: HostedFramework, role: str, task: Task) -> str | None:
+        if not self._workload.access.team_of(framework.info.principal, role):
+            return None
+        return pinning_error(task, self._settings.resources.millicpus(), self._settings.processors)
 
     def _framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
         """The framework, with its newest info."""

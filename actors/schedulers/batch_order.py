@@ -93,7 +93,7 @@ class Group:
         self.command: Command = spec.to_command()
         self.resources: Resources = spec.total_resources(where)
         if spec.revocable:
-            self.resources = self.resources.as_revocable()
+            self.resources = self.resources.as_revocable(("cpus",) if spec.revocable == "cpus" else ("cpus", "mem"))
         self.constraints = spec.parsed_constraints(where)
         self.placement = Placement(self.constraints, spec.placement)
         self.grace_ms = duration_ms(spec.kill_grace, where)

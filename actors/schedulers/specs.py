@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, Literal, TypeVar
 
 import msgspec
 
@@ -77,8 +77,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     for more placeholders. By default the output stays on the agent."""
     stderr: str = ""
     """Like `stdout`, for standard error."""
-    revocable: bool = False
-    """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when they need them."""
+    revocable: bool | Literal["cpus"] = False
+    """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when they need them.
+    `"cpus"`: its mem is regular, as it must be among several teams."""
     gang: bool = False
     """All instances start together or not at all. If one does not finish, the others are killed, and those that have
     not finished run again together."""

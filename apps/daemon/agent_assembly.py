@@ -81,7 +81,8 @@ class AgentAssembly:
         config = self.config
         check_disks(config.resources)
         self._executor_keys = ExecutorKeys(work_dir, self._transport, self._log)
-        detected = detect(config.resources, measure(work_dir), without=sorted(config.without))
+        measured = measure(work_dir)
+        detected = detect(config.resources, measured, without=sorted(config.without))
         for warning in detected.warnings:
             self._log.event("warning", "resources", {"text": warning})
         choice = self._isolation()
@@ -108,7 +109,7 @@ class AgentAssembly:
             masters = (
                 (address(self._transport().node, "master"),) if self._has_master else master_addresses(config.masters)
             )
-            host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking)
+            host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking, measured.usable_cpus)
             settings = self.config.agent_settings(detected.resources, masters, __version__, *host)
             made = Agent(settings) if self.http is None else self.http.agent(settings, self._transport().node)
             self._transport().known_teams["agent"] = partial(timed_team, made.workload)

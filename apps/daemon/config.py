@@ -232,7 +232,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
 
 _AGENTS_OWN = (
     *("isolation", "isolation_warning", "unenforced", "location"),
-    *("boot_id", "moved", "http_endpoint", "docker_volumes"),
+    *("boot_id", "processors", "moved", "http_endpoint", "docker_volumes"),
 )
 """Fields of AgentSettings that the daemon fills in itself."""
 

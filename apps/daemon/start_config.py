@@ -144,6 +144,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         location: Location = Location(),  # noqa: B008 (frozen)
         boot_id: str = "",
         unenforced: tuple[str, ...] = (),
+        processors: int | None = None,
     ) -> AgentSettings:
         """Build the agent's settings. `resources` is everything it offers, and `masters` overrides the configured
         addresses. `isolation` is the isolation chosen on this host, `warning` a note on it for the operator,
@@ -159,6 +160,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
             unenforced=unenforced,
             location=location,
             boot_id=boot_id,
+            processors=processors,
             moved=self.moved,
             http_endpoint="",
             docker_volumes=self.docker_volumes,

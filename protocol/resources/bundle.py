@@ -337,9 +337,9 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         """The revocable entries."""
         return self.reserved(REVOCABLE)
 
-    def as_revocable(self) -> Resources:
-        """The same amounts, with unreserved cpus and mem as revocable ones."""
-        lent = Resources(tuple(one for one in self.entries if one.role == "*" and one.name in ("cpus", "mem")))
+    def as_revocable(self, names: tuple[str, ...] = ("cpus", "mem")) -> Resources:
+        """The same amounts, with the unreserved ones of `names` as revocable ones."""
+        lent = Resources(tuple(one for one in self.entries if one.role == "*" and one.name in names))
         return self - lent + Resources(tuple(Resource(one.name, one.scalar, role=REVOCABLE) for one in lent))
 
     def without_details(self) -> Resources:

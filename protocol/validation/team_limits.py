@@ -134,9 +134,24 @@ def among_teams_error(task: Task) -> str | None:
         return f"limit '{OWN_ONLY[rate]}' is {getattr(limits, rate)}; among several teams, leave it out"
     if limits.pinned_cpus and task.resources.revocable().millicpus():
         return "limit 'pinned_cpus' would take revocable 'cpus' from the tasks that have them; leave it out"
+    if task.resources.revocable().mem_bytes():
+        return "its 'mem' is revocable; among several teams, request regular 'mem', and only revocable 'cpus'"
     command = None if task.executor is None else task.executor.command
     count = 0 if command is None else len(command.argv) + len(command.env) + len(command.uris)
     if count > MAX_EXECUTOR_STRINGS:
         most = f"among several teams, use at most {MAX_EXECUTOR_STRINGS}"
         return f"its executor has {count} arguments, variables and URIs; {most}"
     return None
+
+
+def pinning_error(task: Task, offered_millicpus: int, processors: int | None) -> str | None:
+    """Why the task would pin a larger share of an agent's `processors` than it requests of the agent's cpus, or None.
+    Also None if `processors` is unknown."""
+    one = task.executor or task
+    if not processors or one.limits.pinned_cpus * offered_millicpus <= one.resources.millicpus() * processors:
+        return None
+    needed = scalar_text(-(-one.limits.pinned_cpus * offered_millicpus // processors))
+    return (
+        f"limit 'pinned_cpus' is {one.limits.pinned_cpus}, and this agent offers {scalar_text(offered_millicpus)} cpus "
+        f"on {processors} processors; among several teams, request {needed} 'cpus' here, or pin fewer"
+    )

@@ -191,6 +191,9 @@ def one_command(
     revocable: Annotated[
         bool, typer.Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
     ] = False,
+    revocable_cpus: Annotated[
+        bool, typer.Option("--revocable-cpus", help="Like --revocable, but with regular memory; for several teams.")
+    ] = False,
     constraint: Annotated[
         list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
     ] = None,
@@ -303,7 +306,7 @@ def one_command(
         "cwd": cwd,
         **({"terminal": True} if terminal else {}),
         **({"gang": True} if gang else {}),
-        **({"revocable": True} if revocable else {}),
+        **({"revocable": revocable or "cpus"} if revocable or revocable_cpus else {}),
         "stdout": stdout,
         "stderr": stderr,
         "instances": instances,

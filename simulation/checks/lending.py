@@ -1,0 +1,138 @@
+"""Invariants of oversubscription: what an agent lends, when it takes that back, and what a team can take by it."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
+from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
+from mesos_actor.protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
+from mesos_actor.protocol.priorities import REVOCABLE_LABEL
+from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resources, total
+from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
+from mesos_actor.simulation.checks.sharing import OffersInvariant
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
+
+
+class OnlySpareResourcesAreLent(OffersInvariant):
+    """Revocable resources are offered only to frameworks that ask for them, and only as far as the agent reported."""
+
+    name = "only-spare-resources-are-lent"
+
+    def judge(self, master: Master, new: list[Outstanding]) -> None:
+        for one in (one for one in new if one.offer.resources.revocable()):
+            info, agent = master.cluster.frameworks[one.framework_id].info, master.cluster.agents[one.offer.agent_id]
+            if REVOCABLE_LABEL not in info.labels and "REVOCABLE_RESOURCES" not in (info.capabilities or ()):
+                self.fail(f"{one.framework_id} is offered {one.offer.resources}, and takes nothing revocable")
+            offered = [other.offer.resources for other in master.offers.all() if other.offer.agent_id == agent.agent_id]
+            lent = total((*offered, master.cluster.in_use(agent))).revocable()
+            if any(
+                lent.scalar(name) > agent.revocable.scalar(name) for name in one.offer.resources.revocable().names()
+            ):
+                self.fail(f"agent {agent.agent_id} can lend {agent.revocable}; used and offered are {lent}")
+
+
+class LentResourcesReturn(ClusterInvariant):
+    """While revocable tasks run that are not being killed, the memory and CPU time of an agent's containers do not stay
+    above its budget for three measurements. Among several teams, CPU time beyond a request does not count, and no
+    borrowed memory stays."""
+
+    name = "lent-resources-return"
+    looks_at = (ContainerUsage,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: agent -> (its process, the measurements above the budget in a row, the last one)
+        self._above: dict[str, tuple[int, int, dict[str, Usage]]] = {}
+
+    def look(self, event: Event) -> None:
+        machine, message = self.agent_on(event.host), event.message
+        if machine is None or not (machine.up and machine.settings.oversubscription_permille):
+            return
+        assert isinstance(message, ContainerUsage)
+        process, count, before = self._above.get(machine.name, (0, 0, {}))
+        used, borrowed = Counter[str](), Counter[str]()
+        has_rivals = machine.actor.workload.access.has_rivals
+        for usage in message.usages:
+            owner, last = (
+                machine.actor.workload.containers.get(usage.container_id),
+                before.get(usage.container_id, usage),
+            )
+            millicpus = (usage.cpu_time_ms - last.cpu_time_ms) * 10**6 // max(1, usage.timestamp_us - last.timestamp_us)
+            load = Counter(cpus=millicpus, mem=usage.rss_bytes * MILLI // MIB)
+            if has_rivals:
+                asked = Resources() if owner is None else _requested(owner)
+                load = Counter(cpus=min(millicpus, asked.millicpus()), mem=asked.revocable().scalar("mem"))
+            if not (isinstance(owner, TaskRun) and owner.task.resources.revocable()):
+                used += load
+            elif owner.kill_grace_ms is None:
+                borrowed += load & Counter(owner.task.resources.scalars())
+        budget = {
+            name: machine.settings.resources.scalar(name) * machine.settings.oversubscription_permille
+            for name in borrowed
+        }
+        is_above = any((used[name] + borrowed[name]) * 1_000 > budget[name] for name in borrowed)
+        is_above |= has_rivals and "mem" in borrowed
+        count = count + 1 if is_above and process == machine.host.incarnation else 0
+        self._above[machine.name] = (machine.host.incarnation, count, {one.container_id: one for one in message.usages})
+        if count >= 3:
+            self.fail(f"{machine.name} uses {dict(used)}, and still lends {dict(borrowed)}")
+
+
+class IdleTimeEvictsNobody(ClusterInvariant):
+    """Among several teams, an agent preempts revocable tasks only if its containers together have requested more cpus
+    than its budget, or if one has borrowed memory."""
+
+    name = "idle-time-evicts-nobody"
+    looks_at = (ContainerUsage,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: agent -> how many tasks it had preempted at its last measurement
+        self._preempted: dict[str, int] = {}
+
+    def look(self, event: Event) -> None:
+        machine = self.agent_on(event.host)
+        if machine is None or not machine.up:
+            return
+        workload, settings = machine.actor.workload, machine.settings
+        before, count = self._preempted.get(machine.name, 0), workload.counters.executors_preempted
+        self._preempted[machine.name] = count
+        if count > before and workload.access.has_rivals:
+            asked = total(map(_requested, workload.containers.values()))
+            is_within = asked.millicpus() * 1_000 <= settings.resources.millicpus() * settings.oversubscription_permille
+            if is_within and not asked.revocable().mem_bytes():
+                self.fail(f"{machine.name} has preempted a task, and all have requested only {asked}")
+
+
+class TeamsTakeOnlyTheirShare(ClusterInvariant):
+    """Among several teams, a team's container borrows no memory, and pins no larger share of the host's processors than
+    it has of the agent's cpus."""
+
+    name = "teams-take-only-their-share"
+    looks_at = (LaunchContainer,)
+
+    def look(self, event: Event) -> None:
+        launch = event.message
+        assert isinstance(launch, LaunchContainer)
+        if not launch.has_rivals or event.sender != AGENT or (machine := self.agent_on(event.host)) is None:
+            return
+        if launch.resources.revocable().mem_bytes():
+            self.fail(f"{launch.container_id} borrows memory: {launch.resources}")
+        pinned, processors = launch.limits.pinned_cpus, machine.settings.processors
+        if processors and pinned * machine.settings.resources.millicpus() > processors * launch.resources.millicpus():
+            self.fail(f"{launch.container_id} pins {pinned} of {processors} processors with {launch.resources}")
+
+
+def _requested(owner: TaskRun | Executor) -> Resources:
+    return owner.task.resources if isinstance(owner, TaskRun) else owner.total.now()[0]
+
+
+LENDING: tuple[type[ClusterInvariant], ...] = (
+    OnlySpareResourcesAreLent,
+    LentResourcesReturn,
+    IdleTimeEvictsNobody,
+    TeamsTakeOnlyTheirShare,
+)

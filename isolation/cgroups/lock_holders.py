@@ -11,6 +11,8 @@ import asyncio
 import contextlib
 import itertools
 import os
+import threading
+import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 
@@ -21,6 +23,9 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 WAITS_S = (3.0, 5.0, 10.0, 20.0)
 """From SIGKILL to the first freeze, and between the later ones. A process that waits for a device never gets free."""
 FROZEN_S = 1.0
+STOP_WAIT_S = 2.0
+"""How long a thread of a stopping agent may wait in the kernel, before all teams are frozen."""
+_POLL_S = 0.05
 MAX_THREADS = 100
 """Threads of a killed container that are examined. All that are left then wait."""
 TEAM_ATTRIBUTE = "user.mesos-actor.team"
@@ -108,15 +113,42 @@ class LockHoldersIsolator(BaseIsolator):
             timer.cancel()
         for team in tuple(self._frozen):
             self._thaw(team)
+        if self._teams and _waits_for(STOP_WAIT_S):
+            self._free_own_threads()
+
+    def _free_own_threads(self) -> None:
+        """A thread that waits for a task's lock would keep this process from ending. The team is unknown."""
+        self._watch.log("teams_frozen", level="warning", seconds=FROZEN_S)
+        self._set_frozen(names := tuple(self._teams), True)
+        try:
+            time.sleep(FROZEN_S)
+        finally:
+            self._set_frozen(names, False)
+
+
+def _waits_for(duration_s: float) -> bool:
+    """Whether a thread of this process stays in uninterruptible sleep for that long. Returns once none does."""
+    until_s = time.monotonic() + duration_s
+    threads = [thread.native_id for thread in threading.enumerate() if thread.native_id]
+    while True:
+        time.sleep(_POLL_S)  # also before the first look, so that the threads have begun their last work
+        if not (threads := list(filter(_is_asleep, threads))) or time.monotonic() >= until_s:
+            return bool(threads)
+
+
+def _is_asleep(thread: int) -> bool:
+    try:
+        return _state_of(thread) == "D"
+    except OSError:
+        return False  # it has ended
 
 
 def _is_waiting(cgroup: str) -> bool:
     """Whether a thread of the cgroup is in uninterruptible sleep."""
     with contextlib.suppress(OSError), Path(cgroup, "cgroup.threads").open() as threads:  # it may have just ended
         for thread in itertools.islice(threads, MAX_THREADS):
-            with contextlib.suppress(OSError):
-                if _state_of(int(thread)) == "D":
-                    return True
+            if _is_asleep(int(thread)):
+                return True
     return False
 
 

@@ -26,7 +26,7 @@ class Host(Log):
         attributes: dict[str, bytes] = {}
         monkeypatch.setattr(os, "setxattr", lambda path, _, value: attributes.update({path: value}))
         monkeypatch.setattr(os, "getxattr", lambda path, _: attributes[path])
-        monkeypatch.setattr(lock_holders, "_state_of", "SD".__getitem__)
+        monkeypatch.setattr(lock_holders, "_state_of", lambda thread: "D" if thread == 1 else "S")
         monkeypatch.setattr(lock_holders, "WAITS_S", (0, 0))
         self.top, self.isolator = top, self.agent(top)
         for name, team in ((STUCK, "lab"), (HOLDER, "lab"), ("starting", "lab"), ("other", "ads")):
@@ -86,6 +86,24 @@ def test_a_freeze_ends_and_is_not_repeated_for_ever(
         assert len(host.events) in ((1, 2) if freezes else (0,))
 
     monkeypatch.setattr(lock_holders, "FROZEN_S", 0)
+    asyncio.run(run())
+
+
+def test_a_stopping_agent_freezes_all_teams_if_its_own_thread_waits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run() -> None:
+        host = Host(tmp_path, monkeypatch)
+        monkeypatch.setattr(lock_holders, "_state_of", lambda _: "D")
+        host.isolator.close()
+        assert (host.events, len(list(tmp_path.glob("*/cgroup.freeze"))), await host.frozen()) == (
+            ["teams_frozen"],
+            3,
+            set(),
+        )
+
+    for name in ("STOP_WAIT_S", "FROZEN_S"):
+        monkeypatch.setattr(lock_holders, name, 0)
     asyncio.run(run())
 
 

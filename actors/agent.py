@@ -16,6 +16,7 @@ from mesos_actor.actors.actor import Actor, Context, anybody, handles
 from mesos_actor.actors.agent_parts.checks import Checks
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX, ClientRequests
 from mesos_actor.actors.agent_parts.disk_pressure import DiskPressure
+from mesos_actor.actors.agent_parts.disk_shortages import DiskShortages
 from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
 from mesos_actor.actors.agent_parts.executors import (
     Executors,
@@ -71,6 +72,8 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason
 
 GC_TIMER = "gc"
+GC_AGAIN_US = 1_000_000
+"""The delay until the next collection, when one has left a team's sandboxes unfinished."""
 END_TIMER = "end"
 RECOVERY = "recovery"
 """The condition of an agent that has not recovered its containers yet."""
@@ -87,6 +90,7 @@ PARTS = (
     TaskQueues,
     ClientRequests,
     DiskPressure,
+    DiskShortages,
     ExecSessions,
     ExecAudit,
     Checks,
@@ -124,6 +128,7 @@ class Agent(Actor):
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
         self.questions = ClientRequests(settings, self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
+        self.shortages = DiskShortages(self.workload, self.disk)
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
@@ -137,6 +142,7 @@ class Agent(Actor):
                 self,
                 *parts,
                 self.checks,
+                self.shortages,
                 self.sessions.audit,
                 kills,
                 kills.delays,
@@ -393,6 +399,9 @@ class Agent(Actor):
     @handles(GarbageCollected, sender=Sender.PORT)
     def on_garbage_collected(self, ctx: Context, _sender: Address, message: GarbageCollected) -> None:
         self.disk.on_collected(message)
+        self.shortages.on_collected(ctx, message)
+        if message.late_teams:
+            ctx.set_timer(GC_TIMER, GC_AGAIN_US)
         counters = self.workload.counters
         age_ms = allowed_age_ms(self.settings.gc_delay_ms, message.free_fraction_permille)
         counters.path_removals_succeeded += len(message.removed)

@@ -35,6 +35,7 @@ from typing import Protocol
 
 import msgspec
 
+from mesos_actor.isolation.disk.ledger import DiskLedger
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId
@@ -95,6 +96,8 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The operator's settings from `[agent]`."""
     sources: Sources = DEFAULT_SOURCES
     """For `fetch`. The containerizers of an agent share one download cache."""
+    ledger: DiskLedger | None = None
+    """Keeps teams' requested disk free. Without it, each quota is simply the container's limit."""
 
     @property
     def pids_limit(self) -> int:

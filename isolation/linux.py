@@ -102,7 +102,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         joined=joined,
         hidden=config.sources.hidden,
     )
-    return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000)]
+    return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000, ledger=config.ledger)]
 
 
 def _default_team_images_bytes(work_dir: Path, settings: ContainerSettings) -> int:

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import errno
 import os
-from contextlib import ExitStack
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from mesos_actor.isolation.inside import open_inside
@@ -15,14 +16,25 @@ from mesos_actor.isolation.inside import open_inside
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 
 
-def remove_all(path: Path) -> None:
-    """Remove the file, link or tree `path`, if it exists. Raises OSError, after removing as much as possible."""
+def remove_tree(path: Path, stop: Callable[[], bool] = bool) -> bool:
+    """Delete a sandbox or volume regardless of the permissions that its task set. Returns whether it is gone."""
+    for _ in range(3):  # another task of the same user may still write there
+        with suppress(OSError):
+            remove_all(path, stop)
+        if not os.path.lexists(path):
+            return True
+    return False
+
+
+def remove_all(path: Path, stop: Callable[[], bool] = bool) -> None:
+    """Remove the file, link or tree `path`, if it exists. Raises OSError, after removing as much as possible. Leaves
+    the rest of a tree once `stop` returns True, because each file can wait for a lock that a task holds."""
     if not os.path.lexists(path):
         return
     if path.is_symlink() or not path.is_dir():
         path.unlink()
         return
-    walk = _Walk(os.open(path.parent, _DIRECTORY | os.O_CLOEXEC), path.name)
+    walk = _Walk(os.open(path.parent, _DIRECTORY | os.O_CLOEXEC), path.name, stop)
     try:
         walk.run()
     finally:
@@ -34,7 +46,8 @@ def remove_all(path: Path) -> None:
 class _Walk:
     """Removes the directory `name` from the open directory `here`. `error` is the first failure."""
 
-    def __init__(self, here: int, name: str) -> None:
+    def __init__(self, here: int, name: str, stop: Callable[[], bool]) -> None:
+        self._stop = stop
         self.here = here
         self.error: OSError | None = None
         self._waiting = [name]
@@ -42,7 +55,7 @@ class _Walk:
         self._above: list[tuple[os.stat_result, str, list[str]]] = []
 
     def run(self) -> None:
-        while self._waiting or self._above:
+        while (self._waiting or self._above) and not self._stop():
             name = "" if self._waiting else self._ascend()
             try:
                 if name:
@@ -59,6 +72,8 @@ class _Walk:
         self.here, self._waiting = below, []
         with os.scandir(below) as entries:
             for entry in entries:
+                if self._stop():
+                    return
                 try:
                     if entry.is_dir(follow_symlinks=False):
                         self._waiting.append(entry.name)

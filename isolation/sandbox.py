@@ -1,40 +1,33 @@
 """The `sandbox` port: reads files in sandboxes and deletes old sandboxes.
 
 Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each of several
-teams has a thread for its reads. Deletion runs on a thread and is throttled, because thousands of deletions at once
-halve the launch rate on ext4.
+teams has a thread for its reads. For deletion, see sandbox_collector.py.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
-import itertools
 import os
 import stat
 import threading
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
-from mesos_actor.isolation.disk.leftovers import remove_project
-from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.inside import INNER_LINKS, open_inside
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
-from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of, sandboxes_of
+from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.isolation.removal import remove_all
+from mesos_actor.isolation.sandbox_collector import SandboxCollector
 from mesos_actor.isolation.sandbox_listing import list_files
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
+from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, ReadFile
 from mesos_actor.protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
 from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.sandbox_age import EndedSandbox, allowed_age_ms, fair_removals
 from mesos_actor.protocol.senders import Sender, may_send
 
 MAX_READ_BYTES = 256 << 10
@@ -44,10 +37,6 @@ MAX_WAITING_READS = 1_000
 TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; ask again later"
 
 DELETIONS_PER_S = 100
-MAX_DELETIONS = 10_000
-"""Maximum sandboxes deleted per CollectGarbage; the next request continues."""
-SIZES_KEPT_S = 600.0
-"""Sandboxes are measured again after this long, because a task of the same user can still write there."""
 
 MAX_PATH_BYTES = 4_096
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((ReadFile, ListFiles, CollectGarbage), Sender.PORT)
@@ -126,22 +115,6 @@ def free_permille_of(path: Path) -> int:
     return 1_000 * space.f_bavail // max(1, space.f_blocks)
 
 
-def free_bytes_of(path: Path) -> int:
-    """The free bytes available to this process on the file system."""
-    space = os.statvfs(path)
-    return space.f_bavail * space.f_frsize
-
-
-def remove_tree(path: Path) -> bool:
-    """Delete a sandbox regardless of the permissions that its task set. Returns whether it is gone."""
-    for _ in range(3):  # another task of the same user may still write there
-        with contextlib.suppress(OSError):
-            remove_all(path)
-        if not os.path.lexists(path):
-            return True
-    return False
-
-
 class FileSandbox:
     """Manages `<work_dir>/sandboxes`. `is_live` returns whether a container is in use, and must be thread-safe.
     `drop_caches` is called on a thread when the disk is nearly full."""
@@ -161,17 +134,16 @@ class FileSandbox:
         self._free_permille = free_permille
         #: Requesters waiting for the running collection. New requests join it.
         self._askers: list[Address] = []
-        #: The sandboxes of ended containers that the latest collection found.
-        self._ended_count = 0
-        #: The measured sizes of such sandboxes, and when they are forgotten.
-        self._sizes_bytes: dict[Path, int] = {}
-        self._sizes_until_s = 0.0
+        #: An urgent request that replaces the running collection.
+        self._next: CollectGarbage | None = None
         self._stop = threading.Event()
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         self._stop.clear()
         self._askers.clear()
+        self._next = None
+        self._collector = SandboxCollector(self._work_dir, self._is_live, self._free, self._pause_s, self._stop)
         self._threads = Threads(asyncio.get_running_loop(), 1, "garbage", self._stop.is_set)
         self._readers = Threads(asyncio.get_running_loop(), 1, "reads", self._stop.is_set)
         self._listings = 0
@@ -190,10 +162,11 @@ class FileSandbox:
         """Nothing is buffered."""
 
     def close(self) -> None:
-        """Stop deleting after the current sandbox."""
+        """Stop deleting after the current file."""
         self._stop.set()
         self._readers.close()
-        self._threads.close(wait=True)
+        self._threads.close()
+        self._collector.close()
 
     def _read_for(self, sender: Address, message: ReadFile) -> None:
         if not message.team_name:
@@ -236,28 +209,33 @@ class FileSandbox:
             self._threads.run(work, reply, f"list {message.framework_id}")  # a large one delays no other
 
     def _collect_for(self, sender: Address, message: CollectGarbage) -> None:
+        is_running = bool(self._askers)
         if sender not in self._askers:
             self._askers.append(sender)
-        if len(self._askers) > 1:
-            return
+        if not is_running:
+            self._collect(message)
+        elif message.teams and (message.until_free_bytes or message.until_free_inodes):
+            self._next = message
+            self._collector.interrupt.set()
 
-        def work() -> tuple[list[ContainerId], list[str]]:
-            removed: list[ContainerId] = []
-            kept: list[str] = []
-            try:
-                self._collect(message, removed, kept)
-            except OSError as error:
-                kept.append(f"{error.filename}: {error.strerror}")
-            return removed, kept
+    def _collect(self, message: CollectGarbage) -> None:
+        def work() -> None:
+            if message.until_free_bytes:
+                self._drop_caches()
+            self._collector.collect(message)
 
+        self._collector.interrupt.clear()
         self._threads.run(work, self._collected)
 
-    def _collected(self, done: tuple[list[ContainerId], list[str]]) -> None:
+    def _collected(self, _: None) -> None:
+        if self._next is not None:
+            message, self._next = self._next, None
+            self._collect(message)
+            return
         askers, self._askers = self._askers, []
-        removed, kept = done
+        answer, kept = self._collector.report()
         for path in kept:
             self._outlet.log("sandbox_not_removed", level="warning", path=path)
-        answer = GarbageCollected(tuple(removed), self._free(), len(kept), self._ended_count - len(removed))
         for asker in askers:
             self._outlet.send(asker, answer)
 
@@ -266,101 +244,3 @@ class FileSandbox:
             return self._free_permille(self._work_dir)
         except OSError:
             return 0
-
-    def _collect(self, message: CollectGarbage, removed: list[ContainerId], kept: list[str]) -> None:
-        """Delete expired sandboxes. Adds successes to `removed` and failures to `kept`."""
-        if message.until_free_bytes:
-            self._drop_caches()
-        for path in itertools.islice(self._expired(message), MAX_DELETIONS):
-            if self._stop.is_set():
-                break
-            container = ContainerId(path.name)
-            if self._is_live(container):
-                continue
-            if remove_project(self._work_dir, path, remove_tree):
-                removed.append(container)
-            else:
-                kept.append(str(path))
-            if message.until_free_bytes and free_bytes_of(self._work_dir) >= message.until_free_bytes:
-                break
-            self._stop.wait(self._pause_s)
-
-    def _expired(self, message: CollectGarbage) -> Iterator[Path]:
-        """The sandboxes to delete: oldest first, or in the fair order if several teams have some."""
-        max_age_ms, now_s = max(0, message.max_age_ms), time.time()
-        newest_s = now_s - allowed_age_ms(max_age_ms, self._free()) / 1000
-        ended = self._ended(newest_s, _names_of(message.keep))
-        self._ended_count = len(ended)
-        old = sorted(one for one in ended if one[0] < newest_s)
-        teams = {directory: team for name, team in message.teams.items() for directory in _names_of((name,))}
-        if not (old and teams) or len({teams.get(path.parent.name, "") for _, path in ended}) < 2:
-            return (path for _, path in old)
-        if time.monotonic() > self._sizes_until_s:
-            self._sizes_bytes, self._sizes_until_s = {}, time.monotonic() + SIZES_KEPT_S
-        sized = (
-            EndedSandbox(
-                max(0, int(1000 * (now_s - at_s))), str(path), teams.get(path.parent.name, ""), self._size(path)
-            )
-            for at_s, path in ended
-            if not self._stop.is_set()
-        )
-        return map(Path, fair_removals(sized, max_age_ms, self._free))
-
-    def _size(self, sandbox: Path) -> int:
-        """Its bytes, or its share of the inodes in bytes if that is more. An unreadable one counts as the disk."""
-        if sandbox not in self._sizes_bytes:
-            space = os.statvfs(self._work_dir)
-            size_bytes = disk_bytes = space.f_blocks * space.f_frsize
-            with contextlib.suppress(OSError):
-                if not (found := measured(str(sandbox))).incomplete:
-                    size_bytes = max(found.used_bytes, space.f_files and found.entries * disk_bytes // space.f_files)
-            self._sizes_bytes[sandbox] = size_bytes
-        return self._sizes_bytes[sandbox]
-
-    def _ended(self, newest_s: float, keep: set[str]) -> list[tuple[float, Path]]:
-        """The sandboxes of ended containers, with their last change. Removes empty directories up to `newest_s`."""
-        found = []
-        for framework in _folders(sandboxes_of(self._work_dir)):
-            sandboxes = _folders(framework)
-            if not sandboxes:
-                _remove_if_empty(framework, newest_s)
-            for sandbox in sandboxes:
-                if sandbox.name not in keep and not self._is_live(ContainerId(sandbox.name)):
-                    found.append((_last_change_s(sandbox), sandbox))
-        return found
-
-
-def _names_of(ids: Iterable[str]) -> set[str]:
-    names = set()
-    for one in ids:
-        with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
-            names.add(directory_name("id", one))
-    return names
-
-
-def _folders(path: Path) -> list[Path]:
-    try:
-        with os.scandir(path) as entries:
-            return [Path(entry.path) for entry in entries if entry.is_dir(follow_symlinks=False)]
-    except OSError:
-        return []  # gone, or never there
-
-
-def _remove_if_empty(framework: Path, newest_s: float) -> None:
-    try:
-        if framework.stat().st_mtime < newest_s:
-            framework.rmdir()
-    except OSError:
-        return  # in use again
-
-
-def _last_change_s(sandbox: Path) -> float:
-    """The sandbox's last modification time, based on its top level only."""
-    newest = 0.0
-    for path in (sandbox, sandbox / "stdout", sandbox / "stderr"):
-        try:
-            found = path.lstat()
-        except OSError:
-            continue
-        newest = max(newest, min(found.st_mtime, found.st_ctime))  # a task can set the first to the future
-    return newest

@@ -28,13 +28,14 @@ class EndedSandbox(NamedTuple):
 
 
 def fair_removals(
-    sandboxes: Iterable[EndedSandbox], max_age_ms: int, free_permille: Callable[[], int]
+    sandboxes: Iterable[EndedSandbox], max_age_ms: int, free_permille: Callable[[], int], spared_bytes: int = 0
 ) -> Iterator[str]:
     """Yield the keys of the sandboxes to remove, when several teams share the disk. The caller removes each before it
     takes the next, and `free_permille` returns the free space at that time.
 
     All teams lose the sandboxes older than a positive `max_age_ms`. The shorter age of a fuller disk applies only to
-    the team that has most bytes, so that no team pushes out the sandboxes of a smaller one.
+    the team that has most bytes, so that no team pushes out the sandboxes of a smaller one. A team that has
+    less than `spared_bytes` loses no others.
     """
     queues: dict[str, deque[EndedSandbox]] = {}
     sizes: Counter[str] = Counter()
@@ -47,7 +48,7 @@ def fair_removals(
     while queues:
         team = max(queues, key=sizes.__getitem__)
         oldest = queues[team].popleft()
-        if oldest.age_ms < allowed_age_ms(max_age_ms, free_permille()):
+        if sizes[team] < spared_bytes or oldest.age_ms < allowed_age_ms(max_age_ms, free_permille()):
             return
         yield oldest.key
         sizes[team] -= oldest.size_bytes

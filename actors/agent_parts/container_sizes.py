@@ -33,15 +33,17 @@ def size_of(owner: TaskRun | Executor, workload: Workload, settings: AgentSettin
         if owner.task.group:
             own_ports = canonical((*resources.ranges("ports"), *owner.group_ports))
     closed = subtract(_closed_ports(settings, node), own_ports) if team and command.is_on_host_network else ()
+    has_default_disk = bool(team) and access.has_rivals and not resources.disk_bytes()
     resources = with_team_defaults(resources, principal, access, settings)
-    return UpdateContainer(owner.container_id, resources, limits, closed, team)
+    return UpdateContainer(owner.container_id, resources, limits, closed, team, has_default_disk)
 
 
 def with_size(launch: LaunchContainer, size: UpdateContainer) -> LaunchContainer:
     """Return `launch` with the resources, closed ports and team of `size`; unchanged if it has no team."""
     if not size.team_name:
         return launch
-    return replace(launch, resources=size.resources, closed_ports=size.closed_ports, team_name=size.team_name)
+    launch = replace(launch, resources=size.resources, has_default_disk=size.has_default_disk)
+    return replace(launch, closed_ports=size.closed_ports, team_name=size.team_name)
 
 
 def _closed_ports(settings: AgentSettings, node: Node) -> Ranges:

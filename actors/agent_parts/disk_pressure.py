@@ -8,7 +8,7 @@ writes, because those writes need the space that the orders free.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from mesos_actor.actors.agent_parts.client_requests import SANDBOX
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import Executor, Workload
 from mesos_actor.actors.conditions import Conditions
-from mesos_actor.protocol.ids import Address, ContainerId, local
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, local
 from mesos_actor.protocol.messages.containers import (
     CollectGarbage,
     DiskSpace,
@@ -46,6 +46,10 @@ class DiskPressure:
     def __init__(self, workload: Workload, conditions: Conditions) -> None:
         #: The latest report. An empty `lacking` means that there is enough space.
         self.space = DiskSpace(0, 0)
+        #: The teams whose sandboxes the latest collection has left unfinished.
+        self.late_teams: tuple[str, ...] = ()
+        #: Called with every measurement.
+        self.size_listeners: list[Callable[[Context, SandboxSizes], None]] = []
         self._workload = workload
         self._conditions = conditions
         #: The container that is being terminated to free space.
@@ -75,9 +79,11 @@ class DiskPressure:
             self._make_room(ctx)
 
     def on_refused(self, ctx: Context, text: str) -> None:
-        """A launch ran out of space. Assume a full disk until it is measured: further launches would fail too."""
+        """A launch ran out of space. Assume a full disk until it is measured: further launches would fail too.
+        Not among several teams, where a team can cause that with its own quota."""
         if not self.full:
-            self._conditions.report(ctx, CONDITION, text, blocks_launches=True)
+            if not self._workload.access.has_rivals:
+                self._conditions.report(ctx, CONDITION, text, blocks_launches=True)
             ctx.send_at_once(DISK, LookAtDisk())
 
     def _make_room(self, ctx: Context) -> None:
@@ -91,11 +97,16 @@ class DiskPressure:
             ctx.send_at_once(SANDBOX, CollectGarbage(0, keep, wanted_bytes, self._workload.teams()))
         elif ctx.now_us >= self._not_before_us and self._workload.containers:
             self._measuring = True
-            kept = self._workload.containers | self._workload.volume_keepers()
-            ctx.send_at_once(DISK, MeasureSandboxes(tuple((entry.framework_id, name) for name, entry in kept.items())))
+            ctx.send_at_once(DISK, MeasureSandboxes(self.sandboxes()))
+
+    def sandboxes(self) -> tuple[tuple[FrameworkId, ContainerId], ...]:
+        """The sandboxes that are in use."""
+        kept = self._workload.containers | self._workload.volume_keepers()
+        return tuple((entry.framework_id, name) for name, entry in kept.items())
 
     def on_collected(self, message: GarbageCollected) -> None:
         """Old sandboxes were removed. The next DiskSpace shows whether that was enough."""
+        self.late_teams = message.late_teams
         if self._collecting:
             self._collecting = False
             self._collected = bool(message.removed)
@@ -103,17 +114,19 @@ class DiskPressure:
     @handles(SandboxSizes, sender=Sender.PORT)
     def on_sizes(self, ctx: Context, _sender: Address, message: SandboxSizes) -> None:
         """Terminate the container that has written the most, if the disk is still full."""
+        for listener in self.size_listeners:
+            listener(ctx, message)
         if not self._measuring:
             return
         self._measuring = False
         if not self.full:
             return
-        asked = {name: self._asked_bytes(name) for name in self._workload.containers}
-        sizes = [one for one in self._with_group_volumes(message.sizes) if one.container_id in asked]
+        sizes, asked, teams = self.candidates(message, self.late_teams)
         missing = self.space.missing_inodes or self.space.missing_bytes
-        of_frameworks, containers = self._workload.teams(), self._workload.containers
-        teams = {name: of_frameworks.get(entry.framework_id, "") for name, entry in containers.items()}
         found = biggest_writer(sizes, asked, self.space.lacking, missing, teams)
+        if found is None and self.late_teams:
+            self._collected = True
+            return
         if found is None:
             self._not_before_us = ctx.now_us + MEASURE_AGAIN_US
             text = f"{self.space.text}; what runs here takes little of it: free some space"
@@ -124,6 +137,16 @@ class DiskPressure:
         ctx.warn("biggest_writer_ended", container=found.container_id, text=text)
         ctx.send_at_once(CONTAINERIZER, KillContainer(found.container_id, 0, "disk", text))
 
+    def candidates(
+        self, message: SandboxSizes, late: Collection[str]
+    ) -> tuple[list[SandboxSize], dict[ContainerId, int], dict[ContainerId, str]]:
+        """Return the sizes of the containers that may be terminated, and the containers' requests and teams. A `late`
+        team's sandboxes may be all that is in the way, so no other team's containers go meanwhile."""
+        of_frameworks, containers = self._workload.teams(), self._workload.containers
+        teams = {name: of_frameworks.get(entry.framework_id, "") for name, entry in containers.items()}
+        asked = {name: self._asked_bytes(name) for name in containers if not late or teams[name] in late}
+        return [one for one in self._with_group_volumes(message.sizes) if one.container_id in asked], asked, teams
+
     def _with_group_volumes(self, sizes: Sequence[SandboxSize]) -> Iterable[SandboxSize]:
         """Add an ended task's sandbox to that of the team's task which keeps it. No request covers it any more."""
         found, teams = {one.container_id: one for one in sizes}, self._workload.teams()
@@ -132,6 +155,7 @@ class DiskPressure:
                 found[run.container_id] = replace(
                     own,
                     used_bytes=own.used_bytes + kept.used_bytes,
+                    leftover_bytes=own.leftover_bytes + kept.leftover_bytes,
                     inodes=own.inodes + kept.inodes,
                     text=f"{own.text}; and its group's volumes keep the sandbox of an ended task, with {kept.text}",
                     is_incomplete=own.is_incomplete or kept.is_incomplete,
@@ -141,7 +165,19 @@ class DiskPressure:
     def _asked_bytes(self, name: ContainerId) -> int:
         entry = self._workload.containers[name]
         resources = entry.total.now()[0] if isinstance(entry, Executor) else entry.task.resources
-        return resources.disk_bytes()
+        return (resources - resources.volumes() if self._workload.access.has_rivals else resources).disk_bytes()
+
+
+def excess_of(one: SandboxSize, asked_bytes: int, what: str, is_of_a_team: bool = True) -> int:
+    """The bytes, or the inodes if `what` says so, that the sandbox has beyond its request. None covers leftovers."""
+    asked_bytes = min(asked_bytes, one.used_bytes - one.leftover_bytes) if one.leftover_bytes else asked_bytes
+    if is_of_a_team and one.is_incomplete:
+        return UNMEASURED
+    if what != "inodes":
+        return max(0, one.used_bytes - asked_bytes)
+    if is_of_a_team and one.inode_bytes:  # only `used_bytes` includes deleted files
+        return max(0, max(one.inodes, one.used_bytes // one.inode_bytes) - asked_bytes // one.inode_bytes)
+    return one.inodes
 
 
 def biggest_writer(
@@ -156,14 +192,7 @@ def biggest_writer(
     of the inodes, and its sandbox is the largest if it cannot be measured."""
 
     def excess(one: SandboxSize) -> int:
-        asked, is_of_a_team = asked_bytes.get(one.container_id, 0), bool(owner(one)[0])
-        if is_of_a_team and one.is_incomplete:
-            return UNMEASURED
-        if what != "inodes":
-            return max(0, one.used_bytes - asked)
-        if is_of_a_team and one.inode_bytes:  # only `used_bytes` includes deleted files
-            return max(0, max(one.inodes, one.used_bytes // one.inode_bytes) - asked // one.inode_bytes)
-        return one.inodes
+        return excess_of(one, asked_bytes.get(one.container_id, 0), what, bool(owner(one)[0]))
 
     def owner(one: SandboxSize) -> tuple[str, str]:
         return (team, "") if (team := (teams or {}).get(one.container_id)) else ("", one.container_id)

@@ -19,6 +19,7 @@ from mesos_actor.isolation.checks.probers import checks_port
 from mesos_actor.isolation.composing import ComposingContainerizer
 from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
 from mesos_actor.isolation.containerizers import find
+from mesos_actor.isolation.disk.ledger import DiskLedger
 from mesos_actor.isolation.disk.volumes import VolumesPort, check_disks
 from mesos_actor.isolation.exec_sessions.port import ExecPort
 from mesos_actor.isolation.host_resources import detect, measure
@@ -65,6 +66,8 @@ class AgentAssembly:
         self._has_master = has_master
         self._log = log
         self.downloads = Downloads(config.agent_settings(Resources(), masters=()))
+        low_bytes = config.agent_settings(Resources(), masters=()).disk_low_bytes
+        self.ledger = DiskLedger(config.directory("both" if has_master else "agent"), low_bytes)
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
@@ -73,6 +76,7 @@ class AgentAssembly:
         """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
         self.config = config
         self.downloads.settings = settings = config.agent_settings(Resources(), masters=())
+        self.ledger.low_bytes = settings.disk_low_bytes
         if self._output is not None:
             self._output.limit = OutputLimit(settings.output_file_bytes, settings.output_files)
 
@@ -137,6 +141,7 @@ class AgentAssembly:
             confine_all=self.config.confine_all,
             container_subnet=self.config.container_subnet,
             settings=settings,
+            ledger=self.ledger,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
         )
         names = ("linux" if isolation == "cgroups" else isolation, *self.config.containerizers)

@@ -8,6 +8,7 @@ In both modes the limit is checked periodically, and at the container's exit if 
 below current usage takes effect only after usage drops, so shrinking never kills a container.
 
 A team's task cannot remove its files from the project (privacy/plan.py), which also counts its writes to its image.
+Among several teams, the ledger (ledger.py) sets its quota, which can be lower than a limit that was not requested.
 Any other task can, as their owner, so every WALK_EVERY-th check of a project also scans the sandbox. Other writes
 outside the sandbox are not counted.
 
@@ -16,21 +17,23 @@ Source: Mesos src/slave/containerizer/mesos/isolators/posix/disk.cpp, xfs/disk.c
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import threading
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.isolation.disk.ledger import DiskLedger
 from mesos_actor.isolation.disk.limit import TEAM_PROJECTS, disk_limitation
 from mesos_actor.isolation.disk.projects import DiskProjects
 from mesos_actor.isolation.disk.quota import ProjectQuotas
 from mesos_actor.isolation.disk.scanner import Look, LoopSchedule, Round, Schedule, Target
-from mesos_actor.isolation.disk.usage import DiskUsage
+from mesos_actor.isolation.disk.usage import DiskUsage, measured
 from mesos_actor.isolation.pipeline.isolator import (
     BaseIsolator,
     Contribution,
@@ -38,6 +41,7 @@ from mesos_actor.isolation.pipeline.isolator import (
     IsolatorContext,
     IsolatorError,
     Limitation,
+    Wait,
 )
 from mesos_actor.isolation.pipeline.paths import directory_name, roots_of, sandbox_of, sandboxes_of
 from mesos_actor.isolation.pipeline.records import ContainerRecords
@@ -68,16 +72,27 @@ class DiskRecord(msgspec.Struct, frozen=True):
     """Why the container was killed; empty if it was not."""
     root_bytes: int = 0
     """The part of the project's usage that its image had at the launch."""
+    team_name: str = ""
+    has_default_disk: bool = False
+    """These two are as in LaunchContainer."""
+    keeper: ContainerId = ContainerId("")
+    """The container whose sandbox holds the group volumes of this one."""
+
+    @property
+    def requested_bytes(self) -> int:
+        return 0 if self.has_default_disk else self.wanted_bytes or 0
 
 
 class _Kept:
     """A container that has a limit, or may get one: an executor grows with its tasks."""
 
-    __slots__ = ("looks", "record", "running", "used_bytes")
+    __slots__ = ("has_ended", "is_forgotten", "looks", "record", "running", "used_bytes")
 
     def __init__(self, record: DiskRecord) -> None:
         self.record = record
-        self.running = False
+        self.running = self.has_ended = False
+        #: Only kept because its sandbox holds the group volumes of a running container.
+        self.is_forgotten = False
         #: Usage at the last check.
         self.used_bytes = 0
         self.looks = 0
@@ -93,11 +108,13 @@ class DiskIsolator(BaseIsolator):
         work_dir: Path,
         interval_s: float = INTERVAL_S,
         *,
+        ledger: DiskLedger | None = None,
         schedule: Callable[[], Schedule] = LoopSchedule,
         open_quotas: Callable[[str], ProjectQuotas] = ProjectQuotas,
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._interval_s = interval_s
+        self._ledger = ledger
         self._new_schedule = schedule
         self._open_quotas = open_quotas
         self._records = ContainerRecords(self._work_dir / "disk", DiskRecord)
@@ -105,6 +122,8 @@ class DiskIsolator(BaseIsolator):
         self._lock = threading.Lock()
         #: Bounded by the containerizer's limit. The lock guards the map and its entries.
         self._kept: dict[ContainerId, _Kept] = {}
+        #: Keeper -> the teams' containers that use its group volumes, and have not ended.
+        self._members: dict[ContainerId, set[ContainerId]] = {}
         self._timer: TimerHandle | None = None
         self._round: Round | None = None
 
@@ -113,13 +132,20 @@ class DiskIsolator(BaseIsolator):
         self._watch = watch
         self._schedule = self._new_schedule()
         self._records.start()
-        self._kept = {record.container_id: _Kept(record) for record in self._records.read()}
+        for record in self._records.read():
+            self._add(record)
         used = [kept.record.project for kept in self._kept.values() if kept.record.project]
         try:
-            self._projects = DiskProjects(self._open_quotas(str(sandboxes_of(self._work_dir))), used)
+            self._projects = DiskProjects(quotas := self._open_quotas(str(sandboxes_of(self._work_dir))), used)
         except (InvalidInput, OSError) as error:
             text = f"sandboxes are looked at every {self._interval_s:g} s instead"
             self._watch.log("disk_not_counted", why=str(error), text=text)
+            self._ledger = None
+            return
+        if self._ledger is not None:
+            self._ledger.use(quotas)
+            for one in (kept.record for kept in self._kept.values() if kept.record.project in TEAM_PROJECTS):
+                self._ledger.restore(one.project, one.team_name, one.requested_bytes, one.limit_bytes, one.root_bytes)
 
     def close(self) -> None:
         if self._timer is not None:
@@ -134,29 +160,60 @@ class DiskIsolator(BaseIsolator):
 
     # -- launching and limits ---------------------------------------------------------------------------------------
 
+    def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
+        """Make a team's sandbox a project at once: its other tasks can write there, also after a failed launch."""
+        wanted = launch.resources.disk_bytes() or None
+        if self._projects is None or (wanted is None and not launch.executor):
+            return None
+        with self._setting_limit():
+            project, name = self._projects.give_to_team(sandbox), launch.container_id
+            record = DiskRecord(name, os.fsencode(sandbox), wanted, wanted, project, team_name=launch.team_name)
+            keeper = launch.group_container if launch.command.group_volumes else record.keeper
+            kept = self._add(replace(record, has_default_disk=launch.has_default_disk, keeper=keeper))
+            wait = None if self._ledger is None else self._ledger.open(project, launch, sandbox)
+            if self._ledger is None:
+                self._projects.limit(project, wanted)
+            self._records.write(name, kept.record)
+            return wait
+
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         wanted = launch.resources.disk_bytes() or None
         if wanted is None and not launch.executor:
             return Contribution()
+        if self._projects is not None and launch.has_rivals:
+            self._add_root(self._projects, launch.container_id)
+            return Contribution()
+        with self._setting_limit():
+            kept = self._add(DiskRecord(launch.container_id, os.fsencode(sandbox), wanted, wanted))
+            if self._projects is not None:
+                kept.record = replace(kept.record, project=self._projects.give(sandbox, wanted))
+            self._records.write(launch.container_id, kept.record)
+        return Contribution()
+
+    def _add_root(self, projects: DiskProjects, container_id: ContainerId) -> None:
+        """Charge the writes to a team's image to its project. What the image has now does not count for the limit."""
+        root = roots_of(self._work_dir) / directory_name("container_id", container_id)
+        with self._setting_limit():
+            if (kept := self._kept.get(container_id)) is None or kept.has_ended or not root.exists():
+                return
+            found = measured(str(root))
+            record = kept.record = replace(kept.record, root_bytes=found.used_bytes)
+            if self._ledger is None:
+                projects.limit(record.project, record.limit_bytes, record.root_bytes)
+            else:
+                self._ledger.add_existing(record.project, found.used_bytes, found.entries + 1)
+            projects.assign(str(root), record.project)
+            self._records.write(container_id, record)
+
+    @contextlib.contextmanager
+    def _setting_limit(self) -> Iterator[None]:
+        """Hold the lock, and turn an OSError into the launch's IsolatorError."""
         try:
             with self._lock:
-                self._keep(launch, sandbox, wanted)
+                yield
         except OSError as error:
             reason = "full" if error.errno in _FULL else "spawn"
             raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None
-        return Contribution()
-
-    def _keep(self, launch: LaunchContainer, sandbox: str, wanted: int | None) -> None:
-        container_id = launch.container_id
-        kept = _Kept(DiskRecord(container_id, os.fsencode(sandbox), wanted, wanted))
-        self._kept[container_id] = kept
-        if self._projects is not None and launch.has_rivals:
-            root = roots_of(self._work_dir) / directory_name("container_id", container_id)
-            project, root_bytes = self._projects.give_to_team(sandbox, str(root) if root.exists() else "", wanted)
-            kept.record = replace(kept.record, project=project, root_bytes=root_bytes)
-        elif self._projects is not None:
-            kept.record = replace(kept.record, project=self._projects.give(sandbox, wanted))
-        self._records.write(kept.record.container_id, kept.record)
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         kept = self._kept.get(container_id)
@@ -167,17 +224,17 @@ class DiskIsolator(BaseIsolator):
             self._look_later()
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
-        wanted = launch.resources.disk_bytes() or None
+        wanted, is_default = launch.resources.disk_bytes() or None, launch.has_default_disk
         with self._lock:
             kept = self._kept.get(container_id)
             if kept is None and wanted is not None:
                 kept = self._take_up(container_id, launch)
-            if kept is None or kept.record.wanted_bytes == wanted:
+            if kept is None or (kept.record.wanted_bytes, kept.record.has_default_disk) == (wanted, is_default):
                 return
             limit = kept.record.limit_bytes
             grows = wanted is None or (limit is not None and wanted >= limit)
             try:
-                self._change(kept, wanted, wanted if grows else limit)
+                self._change(kept, wanted, wanted if grows else limit, is_default)
             except OSError as error:
                 raise IsolatorError("spawn", f"disk: the limit cannot be changed: {error}") from None
             counted = self._counted(kept)
@@ -194,11 +251,13 @@ class DiskIsolator(BaseIsolator):
         kept.running = True
         return kept
 
-    def _change(self, kept: _Kept, wanted: int | None, limit: int | None) -> None:
+    def _change(self, kept: _Kept, wanted: int | None, limit: int | None, is_default: bool) -> None:
         """Change the limit, completely or not at all. Raises OSError."""
         before = kept.record
-        after = replace(before, wanted_bytes=wanted, limit_bytes=limit)
-        if self._projects is not None and before.project and limit != before.limit_bytes:
+        after = replace(before, wanted_bytes=wanted, limit_bytes=limit, has_default_disk=is_default)
+        if self._ledger is not None and before.project in TEAM_PROJECTS:
+            self._ledger.resize(before.project, after.requested_bytes, limit, before.root_bytes)
+        elif self._projects is not None and before.project and limit != before.limit_bytes:
             self._projects.limit(before.project, limit, before.root_bytes)
         self._records.write(after.container_id, after)
         kept.record = after
@@ -264,7 +323,7 @@ class DiskIsolator(BaseIsolator):
         if wanted is None or wanted == limit or usage.incomplete or usage.used_bytes > wanted:
             return
         try:
-            self._change(kept, wanted, wanted)
+            self._change(kept, wanted, wanted, kept.record.has_default_disk)
         except OSError as error:
             self._watch.log("disk_limit_not_lowered", "warning", container=kept.record.container_id, error=str(error))
 
@@ -301,6 +360,10 @@ class DiskIsolator(BaseIsolator):
             if kept is None:
                 return Ending()
             kept.running = False
+            try:
+                self._retire(kept)
+            except OSError as error:  # the cleanup repeats it
+                self._watch.log("disk_limit_not_lowered", "warning", container=container_id, error=str(error))
             limit, counted = kept.record.limit_bytes, self._counted(kept)
             if not kept.record.limitation and limit is not None and counted is not None:
                 limitation = disk_limitation(limit, DiskUsage(counted, 0))
@@ -313,10 +376,36 @@ class DiskIsolator(BaseIsolator):
             kept = self._kept.get(container_id)
             if kept is None:
                 return
-            self._records.remove(container_id)
-            del self._kept[container_id]
-            if self._projects is not None and kept.record.project:
-                self._projects.take_back(kept.record.project)
+            self._retire(kept)
+            kept.is_forgotten = True
+            for name in dict.fromkeys((container_id, kept.record.keeper)):
+                if (one := self._kept.get(name)) is not None and one.is_forgotten and not self._keeps_volumes(one):
+                    self._records.remove(name)
+                    del self._kept[name]
+                    if self._projects is not None and one.record.project:
+                        self._projects.take_back(one.record.project)
+
+    def _retire(self, kept: _Kept) -> None:
+        """End the container's request, and stop all writes to its sandbox once no group volume there is in use. The
+        team's other tasks can reach it. Raises OSError."""
+        kept.has_ended = True
+        self._members.get(kept.record.keeper, set()).discard(kept.record.container_id)
+        if not self._members.get(kept.record.keeper):
+            self._members.pop(kept.record.keeper, None)
+        for one in (kept, self._kept.get(kept.record.keeper, kept)):
+            if self._ledger is not None and one.has_ended and self._keeps_volumes(one):
+                self._ledger.resize(one.record.project, 0, one.record.limit_bytes, one.record.root_bytes)
+            elif self._ledger is not None and one.has_ended:
+                self._ledger.close(one.record.project)
+
+    def _keeps_volumes(self, kept: _Kept) -> bool:
+        return kept.record.container_id in self._members
+
+    def _add(self, record: DiskRecord) -> _Kept:
+        if record.keeper:
+            self._members.setdefault(record.keeper, set()).add(record.container_id)
+        kept = self._kept[record.container_id] = _Kept(record)
+        return kept
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         exists = set(kept)

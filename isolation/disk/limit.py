@@ -14,6 +14,8 @@ FIRST_PROJECT, LAST_PROJECT = 5_000, 10_000
 """Project ids that are the agent's own (Mesos: --xfs_project_range)."""
 TEAM_PROJECTS = range(1 << 29, 1 << 30)
 """Project ids of teams' sandboxes. There are more than any team can use up."""
+FIRST_VOLUME_PROJECT, LAST_VOLUME_PROJECT = 1 << 30, (1 << 32) - 2
+"""A volume's project id is the first plus its directory's inode number. So it is unique on its disk, unrecorded."""
 HEADROOM_BYTES = 10 << 20
 """The gap between the limit and the hard quota. A container whose usage is in the gap is killed (as in Mesos with
 --xfs_kill_containers). Without the gap, an exactly full sandbox would look the same as one that needs more."""

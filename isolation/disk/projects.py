@@ -41,29 +41,22 @@ class DiskProjects:
         if project:
             try:
                 self.limit(project, limit_bytes)
-                self._assign(sandbox, project)
+                self.assign(sandbox, project)
             except BaseException:
                 self.take_back(project)
                 raise
         return project
 
-    def give_to_team(self, sandbox: str, root: str, limit_bytes: int | None) -> tuple[int, int]:
-        """Like `give`, for a team's container. Its project also limits the number of files, and includes the directory
-        `root` unless that is empty. Returns the project id, and the bytes that `root` has now, which do not count
-        towards the limit. Raises OSError, also if no id is free."""
+    def give_to_team(self, sandbox: str) -> int:
+        """Like `give`, for a team's container, whose limits the caller sets. Raises OSError, also if no id is free."""
         # Ids follow inode numbers, which are reused. So the limits of removed sandboxes do not accumulate.
         inode = Path(sandbox).stat().st_ino
         ids = (TEAM_PROJECTS[(inode + tries * PROBE_STEP) % len(TEAM_PROJECTS)] for tries in range(MAX_TRIES))
         if not (project := next((one for one in ids if not self._quotas.used_inodes(one)), 0)):
             raise OSError(f"{MAX_TRIES} project ids for {sandbox} are in use")
-        root_bytes = 0
-        if root:
-            self.limit(project, None)
-            self._assign(root, project)
-            root_bytes = self.used_bytes(project)
-        self.limit(project, limit_bytes, root_bytes)
-        self._assign(sandbox, project)
-        return project, root_bytes
+        self.limit(project, None)
+        self.assign(sandbox, project)
+        return project
 
     def _empty(self) -> int:
         for _ in range(MAX_TRIES):
@@ -75,7 +68,7 @@ class DiskProjects:
             self._ids.release(project)  # an uncollected sandbox is still charged to this id
         return 0
 
-    def _assign(self, sandbox: str, project: int) -> None:
+    def assign(self, sandbox: str, project: int) -> None:
         """Assign the directory and the files already fetched into it to `project`."""
         waiting: list[Parts] = [()]
         with Tree(sandbox) as tree:

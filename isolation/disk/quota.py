@@ -31,6 +31,7 @@ _GET_XATTR, _SET_XATTR = 0x801C581F, 0x401C5820
 _FSXATTR = struct.Struct("=5I8x")
 """struct fsxattr: flags, two sizes, project, one size more."""
 _INHERIT = 0x200
+_LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 class QuotaError(InvalidInput):
@@ -82,6 +83,16 @@ class ProjectQuotas:
         """The project's limit; 0 if it has none. Raises OSError."""
         return self._read(project)[0] * UNIT_BYTES
 
+    def usage(self, project: int) -> tuple[int, int]:
+        """The project's bytes and files. Raises OSError."""
+        found = self._read(project)
+        return found[2], found[5]
+
+    def both_limits(self, project: int) -> tuple[int, int]:
+        """The project's limits on bytes and files; 0 if it has none. Raises OSError."""
+        found = self._read(project)
+        return found[0] * UNIT_BYTES, found[3]
+
     def _read(self, project: int) -> tuple[int, ...]:
         block = ctypes.create_string_buffer(_DQBLK.size)
         with contextlib.suppress(FileNotFoundError):  # XFS has no record of a project that was never used
@@ -89,9 +100,8 @@ class ProjectQuotas:
         return _DQBLK.unpack(block.raw)
 
     def _quotactl(self, command: int, project: int, block: ctypes.Array[ctypes.c_char]) -> None:
-        libc = ctypes.CDLL(None, use_errno=True)
         number = ctypes.c_uint(command << 8 | _PROJECT)
-        if libc.syscall(ctypes.c_long(_QUOTACTL_FD), self._descriptor, number, ctypes.c_uint(project), block):
+        if _LIBC.syscall(ctypes.c_long(_QUOTACTL_FD), self._descriptor, number, ctypes.c_uint(project), block):
             code = ctypes.get_errno()
             raise OSError(code, os.strerror(code), self._path)
 
@@ -111,9 +121,8 @@ def _attributes(descriptor: int) -> tuple[int, ...]:
 
 def _kernel_has_quotas() -> bool:
     """ENOSYS is ambiguous: a file system without quotas also returns it (fs/quota/quota.c `do_quotactl`)."""
-    libc = ctypes.CDLL(None, use_errno=True)
     nowhere = ctypes.c_int(-1)
-    libc.syscall(
+    _LIBC.syscall(
         ctypes.c_long(_QUOTACTL_FD), nowhere, ctypes.c_uint(_Q_GETQUOTA << 8 | _PROJECT), ctypes.c_uint(0), None
     )
     return ctypes.get_errno() != errno.ENOSYS

@@ -8,13 +8,16 @@ written.
 
 from __future__ import annotations
 
-import os
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
+from mesos_actor.isolation.disk.ledger import UNLIMITED_BYTES, DiskLedger, space_of
 from mesos_actor.isolation.disk.leftovers import leftover_bytes
 from mesos_actor.isolation.disk.limit import shown_name, shown_size
 from mesos_actor.isolation.disk.projects import charged_bytes
@@ -22,15 +25,17 @@ from mesos_actor.isolation.disk.scanner import Look, LoopSchedule, Round, Schedu
 from mesos_actor.isolation.disk.usage import DiskUsage
 from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, ContainerId, Principal
+from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
+    DiskShortage,
     DiskSpace,
     LookAtDisk,
     MeasureSandboxes,
     ReportCondition,
     SandboxSize,
     SandboxSizes,
+    TolerateShortage,
 )
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
@@ -38,14 +43,11 @@ from mesos_actor.runtime.reserve import Reserve, is_full, remedy
 
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""
-ACCEPTS: Mapping[type[Message], Sender] = {MeasureSandboxes: Sender.PORT, LookAtDisk: Sender.PORT}
-
-
-def space_of(path: Path) -> Space:
-    """The space of the file system that holds `path`. Raises OSError."""
-    found = os.statvfs(path)
-    unit = found.f_frsize
-    return Space(found.f_blocks * unit, found.f_bavail * unit, found.f_files, found.f_favail)
+BALANCE_S, SHORT_BALANCE_S = 1.0, 0.25
+"""Intervals between the ledger's balances: normally, and during a shortage."""
+BALANCING_SHARE = 10
+"""Balances take at most one part in this many of the time."""
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((MeasureSandboxes, LookAtDisk, TolerateShortage), Sender.PORT)
 
 
 class DiskSpacePort:
@@ -67,6 +69,9 @@ class DiskSpacePort:
         self.low_bytes = low_bytes
         self.download_bytes: Callable[[Path], int] = lambda _sandbox: 0
         """Returns the size of a sandbox's download, which counts for it although it is outside."""
+        self.ledger: DiskLedger | None = None
+        """The agent's ledger, which this port balances and reports on."""
+        self._is_balancing = self._is_short = False
         self._space = space
         self._is_full = is_full
         self._new_schedule = schedule
@@ -76,6 +81,7 @@ class DiskSpacePort:
         self._timer: TimerHandle | None = None
         self._round: Round | None = None
         self._found: list[SandboxSize] = []
+        self._leftover_bytes: dict[ContainerId, int] = {}
         self._sandboxes: dict[ContainerId, str] = {}
         self._closed = self._read_only = False
 
@@ -94,6 +100,8 @@ class DiskSpacePort:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
         elif isinstance(message, MeasureSandboxes):
             self._measure(sender, message)
+        elif isinstance(message, TolerateShortage) and self.ledger is not None:
+            self.ledger.is_tolerated = message.is_tolerated
         elif isinstance(message, LookAtDisk):
             self._refused = self._asked = True
             if self._timer is not None:
@@ -136,6 +144,9 @@ class DiskSpacePort:
                 self._reserve_s = now_s + RESERVE_AGAIN_S  # do not take the released space back immediately
             self._last, self._last_s = now, now_s
         self._tell_read_only(self._reserve.read_only)
+        if not self._is_balancing and self.ledger is not None and self.ledger.is_used:
+            self._is_balancing = True
+            self._balance(self.ledger)
         self._timer = self._outlet.call_later(int(wait_s * 1_000_000), self._look)
 
     def _tell_space(self, listener: Address, now: Space) -> None:
@@ -166,6 +177,29 @@ class DiskSpacePort:
         self._reserve_s = now_s
         self._reserve_whole = self._reserve.take()
 
+    # -- requests ---------------------------------------------------------------------------------------------------
+
+    def _balance(self, ledger: DiskLedger) -> None:
+        def work() -> tuple[DiskShortage | OSError | None, float]:
+            began_s = time.thread_time()
+            try:
+                return ledger.balance(), time.thread_time() - began_s
+            except OSError as error:
+                return error, 0
+
+        def then(done: tuple[DiskShortage | OSError | None, float]) -> None:
+            report, took_s = done
+            if isinstance(report, OSError):
+                self._outlet.log("disk_not_looked_at", "warning", path=str(self._work_dir), error=str(report))
+            elif report is not None and (self._is_short or report.free < report.wanted):
+                self._is_short = report.free < report.wanted
+                self._outlet.send(local("agent"), report)
+            wait_s = max(SHORT_BALANCE_S if self._is_short else BALANCE_S, BALANCING_SHARE * took_s)
+            self._outlet.call_later(int(wait_s * 1_000_000), partial(self._balance, ledger))
+
+        if not self._closed:
+            self._schedule.on_thread(work, then, "ledger")  # a scan can wait for a task's lock
+
     # -- sandboxes --------------------------------------------------------------------------------------------------
 
     def _measure(self, sender: Address, message: MeasureSandboxes) -> None:
@@ -183,14 +217,16 @@ class DiskSpacePort:
                 sandbox = sandbox_of(self._work_dir, framework_id, container_id)
             except InvalidInput:
                 continue  # an invalid id has no sandbox
-            targets.append(Target(container_id, sandbox, 0, partial(_charged_bytes, sandbox, leftovers)))
+            counted = partial(self._charged_bytes, container_id, sandbox, leftovers)
+            targets.append(Target(container_id, sandbox, UNLIMITED_BYTES if message.is_brief else 0, counted))
         self._found, self._sandboxes = [], {one.container_id: one.sandbox for one in targets}
         self._round = Round(targets)
         self._schedule.on_thread(self._round.step, lambda looks: self._on_looked(sender, looks))
 
     def _on_looked(self, sender: Address, looks: list[Look]) -> None:
         for name, usage in looks:
-            self._found.append(_size(name, usage, self.download_bytes(Path(self._sandboxes[name])), self._last))
+            size = _size(name, usage, self.download_bytes(Path(self._sandboxes[name])), self._last)
+            self._found.append(replace(size, leftover_bytes=self._leftover_bytes.pop(name, 0)))
         assert self._round is not None
         if not self._round.done:
             self._schedule.on_thread(self._round.step, lambda more: self._on_looked(sender, more))
@@ -198,16 +234,18 @@ class DiskSpacePort:
         self._round = None
         self._outlet.send(sender, SandboxSizes(tuple(self._found)))
 
-
-def _charged_bytes(sandbox: str, leftovers: Counter[int]) -> int | None:
-    """The usage of a team's container. Any container of a user may hold its `leftovers`, so the first takes them."""
-    used_bytes = charged_bytes(sandbox)
-    return None if used_bytes is None else used_bytes + leftovers.pop(Path(sandbox).stat().st_uid, 0)
+    def _charged_bytes(self, container_id: ContainerId, sandbox: str, leftovers: Counter[int]) -> int | None:
+        """The usage of a team's container. Any of a user's may hold its `leftovers`, so the first takes them."""
+        if (used_bytes := charged_bytes(sandbox)) is None:
+            return None
+        self._leftover_bytes[container_id] = leftovers.pop(Path(sandbox).stat().st_uid, 0)
+        return used_bytes + self._leftover_bytes[container_id]
 
 
 def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int, space: Space) -> SandboxSize:
     where = f", {shown_size(usage.biggest_bytes)} of it in its directory {shown_name(usage.biggest)}"
-    text = f"{shown_size(usage.used_bytes)} in {usage.entries} files" + (where if usage.biggest_bytes else "")
+    files = f" in {usage.entries} files" if usage.entries else ""
+    text = shown_size(usage.used_bytes) + files + (where if usage.biggest_bytes else "")
     text += f", and more that cannot be measured, because {usage.incomplete}" if usage.incomplete else ""
     text += f", and a download of {shown_size(download_bytes)}" if download_bytes else ""
     used_bytes = usage.used_bytes + download_bytes

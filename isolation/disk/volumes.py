@@ -14,12 +14,12 @@ from functools import partial
 from pathlib import Path
 
 from mesos_actor.isolation.disk.leftovers import remove_project
-from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, HEADROOM_BYTES
+from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
-from mesos_actor.isolation.sandbox import remove_tree
+from mesos_actor.isolation.removal import remove_tree
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -32,8 +32,6 @@ from mesos_actor.protocol.senders import Sender, may_send
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
 LEAST_HEADROOM_BYTES = 64 << 10
 """So the smallest volume has limits too: a limit of 0 bytes or files is none."""
-FIRST_VOLUME_PROJECT, LAST_VOLUME_PROJECT = 1 << 30, (1 << 32) - 2
-"""A volume's project id is the first plus its directory's inode number. So it is unique on its disk, unrecorded."""
 
 
 def check_disks(declared: Resources) -> None:
@@ -54,9 +52,11 @@ class VolumesPort:
         self._work_dir = work_dir.absolute()
         self._busy: set[TendVolume] = set()
         self._threads: Threads | None = None
+        self._is_closed = False
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
+        self._is_closed = False
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not (may_send(ACCEPTS, principal, message) and isinstance(message, TendVolume)):
@@ -88,7 +88,7 @@ class VolumesPort:
                         folder.mkdir(mode=0o700 if folder == path else 0o711)
                         _sync(folder.parent)
             elif os.path.lexists(path):
-                if not remove_project(self._work_dir, path, remove_tree):
+                if not remove_project(self._work_dir, path, partial(remove_tree, stop=lambda: self._is_closed)):
                     return VolumeTended(request, f"{path} cannot be removed")
                 _sync(path.parent)
         except (InvalidInput, OSError) as error:
@@ -100,7 +100,7 @@ class VolumesPort:
 
     def close(self) -> None:
         """Abandon the work in progress, which the agent asks for again after its restart."""
-        threads, self._threads = self._threads, None
+        threads, self._threads, self._is_closed = self._threads, None, True
         if threads is not None:
             threads.close()
 
@@ -120,9 +120,8 @@ def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
             project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
             if project > LAST_VOLUME_PROJECT:
                 raise OSError(f"{path} gets no project quota: its inode number is too large")
-            # Among teams, the headroom of many small volumes must not add up to more than they have reserved.
-            share_bytes = max(LEAST_HEADROOM_BYTES, size_bytes // 4) if limits_files else HEADROOM_BYTES
-            quota_bytes = size_bytes + min(HEADROOM_BYTES, share_bytes)
+            # Among teams, the headroom of many small volumes must not take what others have requested.
+            quota_bytes = size_bytes + (LEAST_HEADROOM_BYTES if limits_files else HEADROOM_BYTES)
             quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if limits_files else 0)
             if quotas.project() != project:  # a listing waits for the directory's lock, which a task can hold
                 with os.scandir(descriptor) as entries:

@@ -288,7 +288,7 @@ class OutputFiles:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         new = os.open(self._part(part), flags, 0o600, dir_fd=self._sandbox)
         try:
-            # Holes stay holes: a task makes them for free, and root's writes are exempt from the sandbox's quota.
+            # Holes stay holes: a task makes them for free, and root's writes can be exempt from the sandbox's quota.
             for at, stop in _data_ranges(live, begin, end):
                 os.lseek(new, at - begin, os.SEEK_SET)
                 while at < stop:

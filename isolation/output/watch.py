@@ -10,6 +10,7 @@ checks, output is limited only by the disk.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import heapq
 import os
@@ -19,6 +20,8 @@ from itertools import count
 from pathlib import Path
 
 from mesos_actor.isolation.containerizer import Containerizer
+from mesos_actor.isolation.disk.exemption import within_quotas
+from mesos_actor.isolation.disk.projects import charged_bytes
 from mesos_actor.isolation.disk.scanner import LoopSchedule, Schedule
 from mesos_actor.isolation.output.files import STREAMS, CannotCut, OutputFiles, open_sandbox
 from mesos_actor.isolation.pipeline.paths import sandbox_of
@@ -162,7 +165,10 @@ class OutputWatch:
         limit = self._limit_of(watched)
 
         def work() -> str | CannotCut:
-            return _rotated(watched.sandbox, limit)
+            has_quota = bool(watched.team_name) and _has_team_quota(watched.sandbox)
+            if has_quota and watched.ended_s is not None:
+                return ""  # nothing can be written there any more
+            return _rotated(watched.sandbox, limit, has_quota)
 
         def then(problem: str | CannotCut) -> None:
             if isinstance(problem, CannotCut):
@@ -215,7 +221,14 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
     return time.thread_time() - began_s, found
 
 
-def _rotated(path: str, limit: OutputLimit) -> str | CannotCut:
+def _has_team_quota(sandbox: str) -> bool:
+    try:
+        return charged_bytes(sandbox) is not None
+    except OSError:
+        return True  # the sandbox was garbage-collected
+
+
+def _rotated(path: str, limit: OutputLimit, has_quota: bool) -> str | CannotCut:
     """Rotate a sandbox's output if needed. Returns the error; empty on success."""
     try:
         sandbox = open_sandbox(path)
@@ -223,8 +236,9 @@ def _rotated(path: str, limit: OutputLimit) -> str | CannotCut:
         return ""  # the sandbox was garbage-collected
     stream = ""
     try:
-        for stream in STREAMS:
-            OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files)
+        with within_quotas() if has_quota else contextlib.nullcontext():
+            for stream in STREAMS:
+                OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files)
     except CannotCut as error:
         return error
     except OSError as error:

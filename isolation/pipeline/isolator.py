@@ -7,6 +7,7 @@ forgotten.
 
 The container lifecycle, as an isolator sees it:
 
+    admit      among several teams: the sandbox was just made, and is empty. It can make the launch wait
     prepare    before the launch: create resources and return instructions for the launcher's child. Raising
                IsolatorError fails the launch with that message; never silently ignore a request that cannot be met
     started    the main process is running; called again after an agent restart
@@ -20,8 +21,8 @@ The container lifecycle, as an isolator sees it:
 `start` is called first, and `recover` once the containers of the agent's previous run are known. Isolators do not deal
 with messages or the agent; to kill a container, they call `IsolatorContext.limit`.
 
-Threads: `prepare` runs on a thread if any isolator is `slow` for the launch, else on the loop. `started`, `update`,
-`killing`, `ended` and `recover` run on the loop and must not block. `usage` and `cleanup` run on threads, all
+Threads: `prepare` runs on a thread if any isolator is `slow` for the launch, else on the loop. `admit`, `started`,
+`update`, `killing`, `ended` and `recover` run on the loop and must not block. `usage` and `cleanup` run on threads, all
 cleanups on the same one. Isolators must lock their shared state.
 
 Source: Mesos src/slave/containerizer/mesos/isolator.hpp (prepare, isolate, watch, update, usage, cleanup, recover).
@@ -29,7 +30,8 @@ Source: Mesos src/slave/containerizer/mesos/isolator.hpp (prepare, isolate, watc
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import threading
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -89,6 +91,10 @@ class Ending(msgspec.Struct, frozen=True):
     statistics: Statistics | None = None
 
 
+Wait = Callable[[threading.Event], None]
+"""Blocks a thread until a launch may go on, or until the event cancels the launch."""
+
+
 class IsolatorContext(Protocol):
     """An isolator's interface to its containerizer. Use only on the loop's thread."""
 
@@ -113,6 +119,9 @@ class Isolator(Protocol):
     def start(self, watch: IsolatorContext) -> None:
         """Initialize at agent startup, on the running asyncio loop. Raises MesosActorError if the host lacks
         support."""
+
+    def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
+        """Take charge of the new sandbox. Returns what the launch must wait for, if anything. Raises IsolatorError."""
 
     def slow(self, launch: LaunchContainer) -> bool:
         """Whether preparing this launch may wait for a disk or a network."""
@@ -161,6 +170,9 @@ class BaseIsolator:
 
     def start(self, watch: IsolatorContext) -> None:
         return
+
+    def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
+        return None
 
     def slow(self, launch: LaunchContainer) -> bool:
         return False
@@ -233,6 +245,10 @@ class Isolation:
     def close(self) -> None:
         for isolator in reversed(self._isolators):
             isolator.close()
+
+    def admit(self, launch: LaunchContainer, sandbox: str) -> list[Wait]:
+        """Return what the launch must wait for. Raises IsolatorError."""
+        return [wait for isolator in self._isolators if (wait := isolator.admit(launch, sandbox)) is not None]
 
     def slow(self, launch: LaunchContainer) -> bool:
         return bool(self._isolators) and any(isolator.slow(launch) for isolator in self._isolators)

@@ -84,7 +84,7 @@ class ProcessContainerizer:
         self._exit_repeat_us = exit_repeat_us
         self._table = ContainerTable(self._work_dir / "launcher", self._isolation, launcher_idle_s)
         self._client, self._containers = self._table.client, self._table.containers
-        self._preparing = 0
+        self._preparing: dict[Container, str] = {}
         self._measuring = 0
         self._closed = False
 
@@ -161,7 +161,7 @@ class ProcessContainerizer:
         """Prepare and launch the container. Preparation runs on a thread if it may block."""
         try:
             sandbox = self._preparation.make_sandbox(message)
-            if self._preparation.is_slow(message):
+            if sandbox.waits or self._preparation.is_slow(message):
                 self._prepare_slowly(message, sandbox)
             else:
                 self._launch(message, sandbox, self._preparation.contribution(message, sandbox))
@@ -176,12 +176,12 @@ class ProcessContainerizer:
             self._table.fail(message.container_id, reason, str(error))
 
     def _prepare_slowly(self, message: LaunchContainer, sandbox: Sandbox) -> None:
-        owners = (one.launch.team for one in self._containers.values() if one.preparing and one.launch)
-        if is_full_for(message.team, self._preparing, MAX_PREPARING, owners):
-            raise NotPrepared("fetch", f"{self._preparing} containers wait for their files already")
         container = self._containers[message.container_id]
+        if self._preparation.is_slow(message):  # a wait for disk space alone is short, and must refuse no launch
+            if is_full_for(message.team, len(self._preparing), MAX_PREPARING, self._preparing.values()):
+                raise NotPrepared("fetch", f"{len(self._preparing)} containers wait for their files already")
+            self._preparing[container] = message.team
         container.preparing = cancelled = threading.Event()
-        self._preparing += 1
 
         def work() -> Contribution | NotPrepared:
             try:
@@ -194,7 +194,7 @@ class ProcessContainerizer:
     def _on_prepared(
         self, message: LaunchContainer, sandbox: Sandbox, container: Container, done: Contribution | NotPrepared
     ) -> None:
-        self._preparing -= 1
+        self._preparing.pop(container, None)
         container.preparing = None
         container_id = message.container_id
         if self._containers.get(container_id) is not container or container.exit is not None:

@@ -7,13 +7,15 @@ cancelled meanwhile, the caller must clean up.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from mesos_actor.isolation.disk.exemption import within_quotas
 from mesos_actor.isolation.pipeline.command import (
     CommandError,
     Owner,
@@ -27,7 +29,7 @@ from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
 from mesos_actor.isolation.pipeline.fetch import Sources, fetch
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.isolation.pipeline.group_volumes import make_group_volumes
-from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, context_of
+from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, Wait, context_of
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.rlimits import limits_of
 from mesos_actor.isolation.pipeline.volume_paths import link_volumes
@@ -55,11 +57,12 @@ class NotPrepared(Exception):
 
 
 class Sandbox:
-    """The sandbox's path and owner (None for the agent's own user)."""
+    """The sandbox's path and owner (None for the agent's own user), and what its launch must wait for."""
 
-    __slots__ = ("owner", "path")
+    __slots__ = ("owner", "path", "waits")
 
-    def __init__(self, path: str, owner: Owner | None) -> None:
+    def __init__(self, path: str, owner: Owner | None, waits: Sequence[Wait] = ()) -> None:
+        self.waits = waits
         self.path = path
         self.owner = owner
 
@@ -91,8 +94,11 @@ class Preparation:
             in_image = container is not None and bool(container.image)  # if so, the user is resolved in the image
             owner = None if in_image else owner_of(launch.command.user)
             make_sandbox(path)
+            waits = self._isolation.admit(launch, path) if launch.has_rivals else ()  # before its user can write there
             if owner is not None:
                 os.chown(path, owner.user_id, owner.group_id)
+        except IsolatorError as error:
+            raise NotPrepared(error.reason, error.text) from None
         except InvalidInput as error:
             raise NotPrepared("sandbox", str(error)) from None
         except CommandError as error:
@@ -101,7 +107,7 @@ class Preparation:
             reason = "full" if error.errno in _FULL else "host" if error.errno == errno.ENOENT else "sandbox"
             text = f"cannot make the sandbox: {error.strerror}: {error.filename}"
             raise NotPrepared(reason, text) from None
-        return Sandbox(path, owner)
+        return Sandbox(path, owner, waits)
 
     def contribution(self, launch: LaunchContainer, sandbox: Sandbox) -> Contribution:
         """Prepare the isolators and return their merged contribution. Raises NotPrepared after rolling back."""
@@ -132,6 +138,8 @@ class Preparation:
     def slowly(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:
         """Fetch the files, then prepare the isolators. Runs on a thread. Raises only NotPrepared."""
         try:
+            for wait in sandbox.waits:
+                wait(cancelled)
             if launch.command.uris:
                 owner = sandbox.owner
                 rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
@@ -144,7 +152,8 @@ class Preparation:
                     has_rivals=launch.has_rivals,
                     avoids_loopback=launch.avoids_loopback,
                 )
-                fetch(launch.command.uris, sandbox.path, cancelled, rights, disk_bytes, sources, launch.principal)
+                with within_quotas() if launch.has_rivals else contextlib.nullcontext():
+                    fetch(launch.command.uris, sandbox.path, cancelled, rights, disk_bytes, sources, launch.principal)
             if cancelled.is_set():
                 raise NotPrepared("fetch", "cancelled")
             return self.contribution(launch, sandbox)

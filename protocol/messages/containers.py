@@ -56,11 +56,18 @@ class LaunchContainer(Message, frozen=True):
     are then published under their own numbers."""
     after: tuple[ContainerId, ...] = ()
     """Containers that are being killed to make room for it. With cgroups, it starts after their end."""
+    has_default_disk: bool = False
+    """Set among several teams if the `disk` in `resources` was not requested, and is only a limit."""
 
     @property
     def has_rivals(self) -> bool:
         """Whether it belongs to one of several teams."""
         return bool(self.team_name) and not self.is_only_team
+
+    @property
+    def requested_disk_bytes(self) -> int:
+        """The `disk` that it has requested, without its volumes."""
+        return 0 if self.has_default_disk else self.resources.disk_bytes()
 
     @property
     def avoids_loopback(self) -> bool:
@@ -101,6 +108,8 @@ class UpdateContainer(Message, frozen=True):
     closed_ports: tuple[tuple[int, int], ...] = ()
     team_name: str = ""
     """These two replace the launch's, which a restarted agent's containerizer does not know."""
+    has_default_disk: bool = False
+    """As in LaunchContainer."""
 
 
 class KillContainer(Message, frozen=True):
@@ -303,6 +312,10 @@ class CollectGarbage(Message, frozen=True):
     """If not 0, stop when this much is free, leaving the newest sandboxes."""
     teams: dict[FrameworkId, str] = {}
     """The frameworks' teams, while the access table is enforced. The team that has most then loses first."""
+    until_free_inodes: int = 0
+    """Like `until_free_bytes`."""
+    spared_bytes: int = 0
+    """Set for a DiskShortage: a team keeps its newest sandboxes up to this size."""
 
 
 class GarbageCollected(Message, frozen=True):
@@ -314,6 +327,10 @@ class GarbageCollected(Message, frozen=True):
     """The number of sandboxes that could not be removed."""
     pending: int = 0
     """The number of sandboxes of ended containers that are left."""
+    late_teams: tuple[str, ...] = ()
+    """The teams whose sandboxes take so long that the collection has ended without them."""
+    free_bytes: int = 0
+    free_inodes: int = 0
 
 
 class ReportCondition(Message, frozen=True):
@@ -340,6 +357,28 @@ class DiskSpace(Message, frozen=True):
     """A human-readable description."""
 
 
+class DiskShortage(Message, frozen=True):
+    """Reports that the free space does not cover what teams' containers and volumes may still write. Sent four times a
+    second while `free` is below `wanted`, and once afterwards. The amounts are bytes or inodes."""
+
+    lacking: str
+    """`space` or `inodes`."""
+    free: int
+    needed: int
+    """What the requests need. The agent terminates containers for this."""
+    wanted: int
+    """What also leaves room for writes beyond requests. The agent removes ended sandboxes for this."""
+    spared_bytes: int
+    """As in CollectGarbage."""
+    is_tolerated: bool = False
+
+
+class TolerateShortage(Message, frozen=True):
+    """Says whether the agent cannot end the present DiskShortage. Launches then do not wait for that."""
+
+    is_tolerated: bool
+
+
 class LookAtDisk(Message, frozen=True):
     """Check whether the disk is full, after a write failed. Only a write attempt reveals a quota. Answer: DiskSpace."""
 
@@ -348,6 +387,8 @@ class MeasureSandboxes(Message, frozen=True):
     """Requests the disk usage of sandboxes. Answer: SandboxSizes."""
 
     containers: tuple[tuple[FrameworkId, ContainerId], ...]
+    is_brief: bool = False
+    """True: do not scan a sandbox that has a project quota. Its files are then not counted."""
 
 
 class SandboxSize(Value, frozen=True):
@@ -362,6 +403,8 @@ class SandboxSize(Value, frozen=True):
     """True: it is too large or too deep to measure."""
     inode_bytes: int = 0
     """The size of the file system divided by its number of inodes; 0: unknown."""
+    leftover_bytes: int = 0
+    """The part of `used_bytes` in removed sandboxes and volumes that some container of its Unix user keeps open."""
 
 
 class SandboxSizes(Message, frozen=True):

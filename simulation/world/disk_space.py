@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
+from msgspec.structs import replace
+
+from mesos_actor.isolation.disk.claims import Claim, shortage
 from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
 from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
+from mesos_actor.protocol.messages.containers import (
+    DiskSpace,
+    LookAtDisk,
+    MeasureSandboxes,
+    SandboxSize,
+    SandboxSizes,
+    TolerateShortage,
+)
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
 
@@ -17,7 +27,7 @@ _LOOK_US = int(FULL_LOOK_S * 1_000_000)
 
 class FakeDisk:
     """Reports disk usage. `space` returns the free space, and `written` and `files` the usage per sandbox. Call `look`
-    after a change, because the port polls only while the disk is full."""
+    after a change, because the port polls only while the disk is full, or there are `claims` on it."""
 
     def __init__(
         self,
@@ -25,7 +35,10 @@ class FakeDisk:
         listener: Address = local("agent"),  # noqa: B008 (a constant string)
         written: Callable[[], Mapping[ContainerId, int]] = dict,
         files: Callable[[], Mapping[ContainerId, int]] = dict,
+        claims: Callable[[], Sequence[Claim]] = list,
     ) -> None:
+        self._claims = claims
+        self._is_balancing = self._is_short = self._is_tolerated = False
         self._space = space
         self._listener = listener
         self._written, self._files = written, files
@@ -45,6 +58,8 @@ class FakeDisk:
                 for _, name in message.containers
             )
             self._outlet.send(sender, SandboxSizes(tuple(sizes)))
+        elif isinstance(message, TolerateShortage) and principal == LOCAL:
+            self._is_tolerated = message.is_tolerated
         elif isinstance(message, LookAtDisk) and principal == LOCAL:
             self.look(asked=True)
         else:
@@ -69,6 +84,18 @@ class FakeDisk:
         if self._lacking and not self._waits:
             self._waits = True
             self._outlet.call_later(_LOOK_US, self._look_again)
+        if not self._is_balancing and self._claims():
+            self._balance()
+
+    def _balance(self) -> None:
+        report = shortage(self._space(), LOW_BYTES, claims := self._claims(), ())
+        self._is_tolerated &= report.free < report.needed
+        if not self._closed and (self._is_short or report.free < report.wanted):
+            self._is_short = report.free < report.wanted
+            self._outlet.send(self._listener, replace(report, is_tolerated=self._is_tolerated))
+        self._is_balancing = bool(claims) and not self._closed
+        if self._is_balancing:
+            self._outlet.call_later(_LOOK_US // 2, self._balance)
 
     def _look_again(self) -> None:
         self._waits = False

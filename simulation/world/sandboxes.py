@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
@@ -17,10 +18,10 @@ MAX_READ_BYTES = 256 << 10
 
 
 class FakeSandbox:
-    """The `sandbox` port over the files that `Survivors` holds. `free_bytes` returns the disk's free space."""
+    """The `sandbox` port over the files that `Survivors` holds. `space` returns the disk's space."""
 
-    def __init__(self, survivors: Survivors, free_bytes: Callable[[], int] = int) -> None:
-        self._free_bytes = free_bytes
+    def __init__(self, survivors: Survivors, space: Callable[[], Space] = lambda: Space(0, 0)) -> None:
+        self._space = space
         self._survivors = survivors
 
     def start(self, outlet: Outlet) -> None:
@@ -77,7 +78,8 @@ class FakeSandbox:
             for key in [key for key in self._survivors.files if key[1] == container_id]:
                 del self._survivors.files[key]
                 self._survivors.kept_from.pop(key, None)
-        return GarbageCollected(tuple(removed), self._survivors.free_permille, pending=len(self._survivors.ended_us))
+        pending, (_, free_bytes, _, free_inodes) = len(self._survivors.ended_us), self._space()
+        return GarbageCollected(tuple(removed), self._survivors.free_permille, 0, pending, (), free_bytes, free_inodes)
 
     def _expired(self, message: CollectGarbage) -> list[ContainerId]:
         age_us = message.max_age_ms * 1_000 * max(0, self._survivors.free_permille - 100) // 900
@@ -92,7 +94,7 @@ class FakeSandbox:
             for name, at in survivors.ended_us.items()
             if name not in message.keep
         ]
-        for name in fair_removals(ended, message.max_age_ms, lambda: survivors.free_permille):
+        for name in fair_removals(ended, message.max_age_ms, lambda: survivors.free_permille, message.spared_bytes):
             yield ContainerId(name)
-            if 0 < message.until_free_bytes <= self._free_bytes():
+            if 0 < message.until_free_bytes <= self._space().free_bytes:
                 return

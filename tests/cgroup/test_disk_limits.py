@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
+from mesos_actor.isolation.disk.exemption import within_quotas
 from mesos_actor.isolation.disk.image import mount_image
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
@@ -192,11 +193,23 @@ def test_a_volume_cannot_be_filled_beyond_its_project_quota_until_it_is_grown(ex
     assert (fits(29), fits(31)) == (True, False)
     assert not port._tend(TendVolume("limit", volume, 20 * MIB, True)).error
     (path / "file").unlink()
-    assert (fits(24), fits(26)) == (True, False)
+    assert (fits(20), fits(21)) == (True, False)
     for limits_files in (True, False):
         assert not port._tend(TendVolume("limit", volume, 0, limits_files)).error
         done = subprocess.run(["sh", "-c", "rm -f file; seq 2600 | xargs touch"], cwd=path, user=65534, check=False)
         assert bool(done.returncode) == limits_files
+
+
+def test_root_keeps_to_a_quota_only_when_it_asks_to(ext4: Path) -> None:
+    port, volume = VolumesPort(ext4), VolumeDirectory("eng", "v", "0a")
+    assert not port._tend(TendVolume("create", volume)).error
+    assert not port._tend(TendVolume("limit", volume, MIB, True)).error
+    file = directory_of(ext4, volume) / "file"
+
+    with pytest.raises(OSError, match="quota"), within_quotas():
+        file.write_bytes(bytes(2 * MIB))
+
+    assert file.write_bytes(bytes(2 * MIB)) == 2 * MIB
 
 
 @pytest.mark.usefixtures("_only_in_the_machine")

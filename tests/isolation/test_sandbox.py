@@ -18,7 +18,8 @@ from hypothesis import strategies as st
 
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
-from mesos_actor.isolation.sandbox import MAX_READ_BYTES, REMOVED, FileSandbox, remove_tree
+from mesos_actor.isolation.removal import remove_tree
+from mesos_actor.isolation.sandbox import MAX_READ_BYTES, REMOVED, FileSandbox
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -293,3 +294,31 @@ def test_the_team_that_has_most_loses_its_sandboxes_first(
     monkeypatch.setattr(files.port, "_free_permille", lambda _: 50 if hog.exists() else 1_000)
 
     assert files.collect(3_600_000, hog="lab") == {expired, B}
+
+
+def test_a_locked_file_delays_only_its_teams_sandboxes_and_a_stop_only_once(
+    files: Files, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files.make(A, age_s=7_200)
+    (hog := Path(sandbox_of(files.work_dir, FrameworkId("hog"), B))).mkdir(parents=True)
+    for name in ("locked1", "locked2", "locked3"):
+        (hog / name).touch()
+    os.utime(hog, (0, 0))
+    unlocked, unlink, waiters = threading.Event(), os.unlink, list[threading.Thread]()
+
+    def slow_unlink(name: str, *, dir_fd: int | None = None) -> None:
+        if str(name).startswith("locked"):
+            waiters.append(threading.current_thread())
+            unlocked.wait(10)
+        unlink(name, dir_fd=dir_fd)
+
+    monkeypatch.setattr(os, "unlink", slow_unlink)
+    monkeypatch.setattr("mesos_actor.isolation.sandbox_collector.PATIENCE_S", 0.1)
+    deadline_s, removed = time.monotonic() + 5, set[str]()
+    while not (removed and waiters) and time.monotonic() < deadline_s:  # on a slow host, any team can be late
+        removed |= files.collect(3_600_000, hog="lab")
+    files.port.close()
+    unlocked.set()
+    waiters[0].join(10)
+
+    assert (removed, waiters[0].is_alive(), len(list(hog.iterdir()))) == ({A}, False, 2)

@@ -66,7 +66,7 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
-    "disk/isolator._keep": "the name has passed directory_name",
+    "disk/isolator._add_root": "the name has passed directory_name",
     "disk/leftovers.remove_project": "the number of a project",
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",
     "privacy/secret_files.write_for_engine": "a `directory_name`, in a directory that only the agent can write",

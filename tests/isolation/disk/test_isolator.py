@@ -16,6 +16,7 @@ from mesos_actor.isolation.disk.isolator import WALK_EVERY, DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES, LAST_PROJECT, TEAM_PROJECTS
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.scanner import Round, Target
+from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorError, Limitation
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
@@ -140,7 +141,10 @@ class Bench:
 
     def prepare(self, container_id: ContainerId, disk_mib: int, **fields: Any) -> Contribution:
         self.sandbox(container_id).mkdir(parents=True, exist_ok=True)
-        return self.isolator.prepare(launch(container_id, disk_mib, **fields), str(self.sandbox(container_id)))
+        order, sandbox = launch(container_id, disk_mib, **fields), str(self.sandbox(container_id))
+        if order.has_rivals:
+            self.isolator.admit(order, sandbox)
+        return self.isolator.prepare(order, sandbox)
 
     def run(self, container_id: ContainerId, disk_mib: int, **fields: Any) -> None:
         self.prepare(container_id, disk_mib, **fields)
@@ -488,7 +492,8 @@ def test_a_teams_project_needs_no_free_id_covers_files_and_root_and_outlasts_the
 
     project = quotas.projects[str(counted.sandbox(A))]
     assert quotas.projects[str(upper)] == project != held
-    assert (quotas.limits[project], quotas.inode_limits[project]) == (16 * MIB, 4_096)
+    quota_bytes = 16 * MIB + measured(str(upper.parent)).used_bytes
+    assert (quotas.limits[project], quotas.inode_limits[project]) == (quota_bytes, quota_bytes // 4_096)
 
 
 def test_the_only_teams_project_has_no_limit_on_files(counted: Bench) -> None:

@@ -132,6 +132,18 @@ def test_what_an_ended_task_has_written_is_cut_when_followers_had_time(bench: Be
     assert len(bench.schedule.started_s) == looks  # it is done with
 
 
+def test_a_teams_ended_sandbox_with_a_quota_gets_no_copies(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.output.watch.charged_bytes", lambda _: MIB)
+    bench.tell(LaunchContainer(ContainerId("c"), F, Command(("x",)), Resources(), team_name="lab"))
+    make_sandbox(bench.path())
+    bench.write(MIB)
+    bench.tell(ForgetContainer(ContainerId("c")))
+
+    bench.schedule.advance(LAST_LOOK_S + 3)
+
+    assert bench.kept() == MIB
+
+
 def test_short_tasks_are_looked_at_once_and_together(bench: Bench) -> None:
     for number in range(100):
         bench.launch(f"c{number}")

@@ -225,6 +225,20 @@ def test_failed_launches_are_taken_back(made: Made) -> None:
 
 
 @pytest.mark.cluster
+def test_a_launch_that_only_waits_for_room_is_not_refused(made: Made, monkeypatch: pytest.MonkeyPatch) -> None:
+    diary: list[str] = []
+    one = Diary("1", diary)
+    monkeypatch.setattr(one, "admit", lambda *_: lambda _cancelled: diary.append("waited"))
+    monkeypatch.setattr("mesos_actor.isolation.pipeline.pipeline.MAX_PREPARING", 0)
+    bench = made(one)
+
+    bench.send(launch(A, Command(("true",)), team_name="lab"))
+
+    bench.expect(ContainerStarted, A)
+    assert diary.index("waited") < diary.index("1 prepare")
+
+
+@pytest.mark.cluster
 def test_kill_during_a_slow_preparation_takes_it_back_afterwards(made: Made) -> None:
     diary: list[str] = []
     one = Diary("1", diary)
@@ -234,7 +248,7 @@ def test_kill_during_a_slow_preparation_takes_it_back_afterwards(made: Made) -> 
 
     assert bench.expect(ContainerExited, A).text == "killed before its command ran"
     port: Any = bench.port
-    bench.until(lambda: port._preparing == 0 and f"1 cleanup {A}" in diary, f"taken back; {diary}")
+    bench.until(lambda: not port._preparing and f"1 cleanup {A}" in diary, f"taken back; {diary}")
     assert diary.count(f"1 cleanup {A}") >= ("1 prepare" in diary)
     assert bench.inbox.take(ContainerStarted, A) is None
 

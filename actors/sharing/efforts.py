@@ -13,7 +13,7 @@ from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEn
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
 from mesos_actor.actors.sharing.sites import has_not_ended, is_ending, tasks_of
-from mesos_actor.actors.sharing.victims import Holding
+from mesos_actor.actors.sharing.victims import Holding, Need
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.ownership import PREEMPTION
@@ -25,7 +25,18 @@ Owner = tuple[str, str, bool]
 class Effort:
     """The claims of one plan."""
 
-    __slots__ = ("accepts", "began_us", "claims", "client", "deadline_us", "is_forced", "is_hold", "owner", "victims")
+    __slots__ = (
+        "accepts",
+        "began_us",
+        "claims",
+        "client",
+        "deadline_us",
+        "is_forced",
+        "is_hold",
+        "owner",
+        "unplaced",
+        "victims",
+    )
 
     def __init__(self, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> None:
         self.client = client
@@ -38,6 +49,23 @@ class Effort:
         self.victims: list[tuple[AgentId, Holding]] = []
         #: whether the victims were told to end at once
         self.is_forced = False
+        #: for a gang that is planned in parts: its needs, with the tasks that are left; empty after the last part
+        self.unplaced: list[Need] = []
+
+    def begin_part(self, now_us: int, timeout_us: int, unplaced: list[Need]) -> None:
+        """Restart the time limits for new victims. `unplaced` is what their plan has left."""
+        self.began_us, self.deadline_us, self.is_forced = now_us, now_us + timeout_us, False
+        self.unplaced = unplaced if any(need.count for need in unplaced) else []
+
+    def is_next_part_due(self) -> bool:
+        """Whether the plan for a gang can go on. Its earlier victims must have ended, because each pass visits them."""
+        return bool(self.unplaced) and not self.victims
+
+    def remaining(self, needs: list[Need]) -> list[Need]:
+        """The gang's present `needs` without the tasks that have claims; none if it has declared others since."""
+        if [need.demand for need in needs] != [left.demand for left in self.unplaced]:
+            return []
+        return [need._replace(count=left.count) for need, left in zip(needs, self.unplaced, strict=True)]
 
     def exceeds_a_limit(self, state: AllocatorState) -> bool:
         """Whether the held resources and the consumption of the role or the team are together above a limit. Limits do

@@ -6,6 +6,9 @@ small tasks would starve. Each team has one hold at a time. A hold claims all ag
 agent has one claim, so holds cannot deadlock. A **wide** hold, on more than a team's equal part of the agents, can be
 displaced by another team's. Teams take turns in planning and in preempting on an agent (turns.py).
 
+A guaranteed gang that meets more tasks of other teams than one plan may examine preempts in **parts**. It keeps the
+claims of each part, and plans the next when its victims have ended.
+
 Nothing here is persisted. The agents complete the kills, and a new leader plans again.
 """
 
@@ -157,13 +160,18 @@ class Preemption:
             if self._work <= 0:
                 return
             effort, owner = self.efforts.get(client), self._owner(client, is_hold=False)
-            if client in waiting and (effort is None or effort.is_hold) and not self._is_paused(ctx, owner):
+            is_due = effort is None or effort.is_hold or effort.is_next_part_due()
+            if client in waiting and is_due and not self._is_paused(ctx, owner):
                 is_begun = self._preempt(ctx, client, owner, ranges.outranks_a_holder(client))
                 self._retries[client] = ctx.now_us + (0 if is_begun else RETRY_US)
 
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
         planner, needs = Planner(self.state, client, True, self._offered), self._needs(client, MAX_PLANNED_TASKS)
+        in_parts = bool(needs) and needs[0].demand.gang and planner.are_guaranteed(needs)
+        effort = self.efforts.get(client)
+        if effort is not None and effort.unplaced:
+            needs = effort.remaining(needs) if in_parts else []
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
         group_of, is_guaranteed = self.state.priority_group, any(planner.is_guaranteed(one.shape) for one in justified)
@@ -173,19 +181,21 @@ class Preemption:
         }
         needs, queue = needs if justified and needs[0].demand.gang else justified, self._queue
         barred = queue.barred(client, is_guaranteed) if needs else ()
-        sites = self._plan(ctx, client, planner, needs, yielding, barred)
+        sites = self._plan(ctx, client, planner, needs, yielding, barred, in_parts)
         queue.has_planned(client, bool(sites))
         timeout_us = self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US
         may_be_next = needs and not sites and queue.has_room(client, is_guaranteed)
         if may_be_next and (blocked := queue.blockers(client, self.state.claims)):
             again = Planner(self.state, client, True, self._offered)
-            later = self._plan(ctx, client, again, needs, yielding.union(blocked), barred)
+            later = self._plan(ctx, client, again, needs, yielding.union(blocked), barred, in_parts)
             queue.add(client, (site.pool for site in later), is_guaranteed, ctx.now_us + timeout_us + 2 * RETRY_US)
         until_us = ctx.now_us + 3 * RETRY_US if planner.has_spared and not sites else 0
         self.cluster.frameworks[client.framework_id].meets_protection_until_us = until_us
         if not sites:
             return False
-        effort = Effort(client, owner, ctx.now_us, timeout_us)
+        if effort is None or effort.is_hold:
+            effort = Effort(client, owner, ctx.now_us, timeout_us)
+        effort.begin_part(ctx.now_us, timeout_us, planner.unplaced if in_parts else [])
         self._claim(ctx, effort, sites)
         for site in sites:
             for victim in site.victims:
@@ -276,9 +286,11 @@ class Preemption:
         needs: list[Need],
         yielding: Container[AgentPool] = (),
         barred: Container[AgentPool] = (),
+        in_parts: bool = False,
     ) -> list[Site]:
         """The agents to claim; empty if nothing needs to end, or if that would not help. The claims on the agents in
-        `yielding` may end, and those in `barred` are not used."""
+        `yielding` may end, and those in `barred` are not used. With `in_parts`, a gang's plan may be incomplete if
+        other teams' tasks have used up its work."""
         if not needs:
             return []
         count, is_gang = sum(need.count for need in needs), needs[0].demand.gang
@@ -289,8 +301,12 @@ class Preemption:
             sites.append(site)
             foreign = min(self.sites.foreign_tasks(client, site.pool), MAX_FOREIGN_TASKS - excused) if is_gang else 0
             self._work, excused = self._work + foreign, excused + foreign
+        is_cut_short = in_parts and excused >= MAX_FOREIGN_TASKS and self._work <= 0
+        is_later_part = in_parts and client in self.efforts and bool(self.efforts[client].unplaced)
         self._work -= excused + count * is_gang * WORK_PER_GANG_TASK
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
+        if (is_cut_short and placed < count) or (is_later_part and placed == count):
+            return [site for site in sites if site.tasks]
         # A hold yields to a guarantee by itself.
         claims = ((site, self.state.claims.get(site.pool)) for site in sites if site.tasks)
         needed = [site for site, claim in claims if site.victims or (claim and not (claim.is_weak and planner.evicts))]
@@ -351,7 +367,7 @@ class Preemption:
 
     def _is_over(self, ctx: Context, effort: Effort, ranges: PriorityRanges) -> bool:
         """Whether the claims were used, are no longer wanted, or have timed out."""
-        if not effort.victims and not effort.is_hold:
+        if not (effort.victims or effort.unplaced or effort.is_hold):
             effort.deadline_us = min(effort.deadline_us, ctx.now_us + ANSWER_US)
         client, claims = effort.client, effort.claims
         lost = any(self.state.agents.get(pool.agent_id) is not pool or not pool.active for pool in claims)

@@ -92,6 +92,8 @@ class Planner:
         self.evicts = evicts
         self.has_spared = False
         """Whether a task would have been a victim but for its protection."""
+        self.unplaced: list[Need] = []
+        """Each need of the plan, with the number of its tasks that found no place."""
         self._charges: list[tuple[RoleMember, Vector, bool]] = []
         self._promised: Counter[Meter] = Counter()
         """The part of the plan's charges that is claims and offers."""
@@ -119,7 +121,8 @@ class Planner:
         try:
             for client, vector in underway:
                 self._charge(client, vector, is_promise=min(vector) >= 0)
-            return sum(self._place_all(need, sites, room_on) for need in needs)
+            self.unplaced = [one._replace(count=one.count - self._place_all(one, sites, room_on)) for one in needs]
+            return sum(need.count for need in needs) - sum(need.count for need in self.unplaced)
         finally:
             self._take_back(0)
 
@@ -131,6 +134,11 @@ class Planner:
     def is_guaranteed(self, shape: Vector) -> bool:
         """Whether a task of this shape is within a guarantee."""
         return self._guaranteeing(shape) is not None
+
+    def are_guaranteed(self, needs: Iterable[Need]) -> bool:
+        """Whether all these tasks together are within a guarantee."""
+        sizes = (tuple(need.count * amount for amount in need.shape) for need in needs)
+        return self.is_guaranteed(tuple(map(sum, zip(*sizes, strict=True))))
 
     def _place_all(self, need: Need, sites: Sequence[Site], room_on: Callable[[Demand, Site], int]) -> int:
         room = {site: room_on(need.demand, site) for site in sites}

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection
 from typing import ClassVar
 
+from mesos_actor.actors.allocator.claims import Claim
 from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.policy import policy_of
 from mesos_actor.actors.allocator.run import STARVATION_RUNS
@@ -189,6 +190,34 @@ class GangsAreWhole(OffersInvariant):
                     self.fail(f"{framework_id} is offered {offered} for a gang of {demand.count} times {demand.shape}")
 
 
+class GangsPreemptForAll(ClusterInvariant):
+    """A gang's preemption claims room for all its tasks. Only among several teams, and if a guarantee covers the whole
+    gang, may it begin with a part."""
+
+    name = "gangs-preempt-for-all"
+    looks_at = ("timer",)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._judged: set[Claim] = set()
+
+    def look(self, event: Event) -> None:
+        leader = self.sim.leading_host() if event.detail == "claims" else None
+        if leader is None or leader.name != event.host or (policy := policy_of(leader.actor.allocator)) is None:
+            return
+        cluster, claims = leader.actor.cluster, [one for one in policy.state.claims.values() if not one.is_weak]
+        for client in dict.fromkeys(one.client for one in claims if one not in self._judged):
+            if client.wanted is None or not client.wanted.is_gang:
+                continue
+            size = total(demand.shape for demand in client.wanted.demands for _ in range(demand.count))
+            claimed = sum(sum(one.vector) for one in claims if one.client is client)
+            guarantees = (one.guarantees for role, one in cluster.quotas.items() if role in lineage(client.role))
+            is_guaranteed = any(one and all(size.scalar(k) <= most for k, most in one.items()) for one in guarantees)
+            if claimed < sum(size.scalars().values()) and not (is_guaranteed and cluster.access.team_count > 1):
+                self.fail(f"{client.framework_id} preempts for only a part of its gang of {size}")
+        self._judged = set(claims)
+
+
 class GangsKnowTheirPeers(ClusterInvariant):
     """A gang's task is told one host for each rank, and runs on that of its own rank."""
 
@@ -253,6 +282,7 @@ SHARING: tuple[type[ClusterInvariant], ...] = (
     QuotasHold,
     PreemptionIsJustified,
     GangsAreWhole,
+    GangsPreemptForAll,
     GangsKnowTheirPeers,
     DemandIsServed,
 )

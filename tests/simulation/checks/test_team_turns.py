@@ -11,14 +11,16 @@ import pytest
 
 from mesos_actor.actors.allocator import run, seats
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
+from mesos_actor.actors.allocator.policy import policy_of
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.sharing import preemption, turns
+from mesos_actor.actors.sharing.victims import Planner
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.testing import Run, SimCluster
+from mesos_actor.testing import InvariantViolation, Run, SimCluster
 from tests.actors.allocator.test_quota_book import build, quota
 from tests.protocol.test_access import rule
 from tests.simulation.checks.test_sharing import outcome, preempted, running, set_quotas, submit
@@ -94,6 +96,41 @@ def test_many_tasks_of_another_team_do_not_end_the_plan_for_a_gang(monkeypatch: 
     sim.until(lambda: running(flood) == 16)
     set_quotas(sim, quota("ads", "cpus:6"))
     assert outcome(sim, submit(sim, 2, 0.1, "ads", by="ann", cpus=3, gang=True), 1) == "finished"
+
+
+def gang_among_too_many_tasks(
+    monkeypatch: pytest.MonkeyPatch, guarantee: str, size: int = 4
+) -> tuple[SimCluster, int, int]:
+    """One plan examines only one of four full agents. Also returns the gang's running tasks, and the preempted ones."""
+    monkeypatch.setattr(turns, "WORK_PER_TURN", 6)
+    monkeypatch.setattr(preemption, "WORK_PER_GANG_TASK", 0)
+    monkeypatch.setattr(preemption, "MAX_FOREIGN_TASKS", 2)
+    sim = among_teams(4, default_limit_permille=1_000, preemption_max_grace_ms=1_000)
+    flood = submit(sim, 40, 999, "lab", by="eve", cpus=0.5)
+    sim.until(lambda: running(flood) == 32)
+    set_quotas(sim, quota("ads", guarantee))
+    gang = submit(sim, size, 999, "ads", by="ann", cpus=3, gang=True)
+    sim.run(5)
+    return sim, running(gang), preempted(flood)
+
+
+def test_a_guaranteed_gang_preempts_more_tasks_than_one_plan_examines(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert gang_among_too_many_tasks(monkeypatch, "cpus:12")[1:] == (4, 24)
+    assert gang_among_too_many_tasks(monkeypatch, "cpus:11")[1:] == (0, 0)
+
+
+def test_a_gang_in_parts_that_fits_nowhere_gives_its_claims_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, started, _ = gang_among_too_many_tasks(monkeypatch, "cpus:15", size=5)
+    policy = policy_of(sim.leader.allocator)
+    assert policy is not None
+    assert (started, len(policy.state.claims)) == (0, 4)
+    sim.until(lambda: not policy.state.claims, 12)
+
+
+def test_a_gang_that_preempts_in_parts_beyond_its_guarantee_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Planner, "are_guaranteed", lambda *_: True)
+    with pytest.raises(InvariantViolation, match="gangs-preempt-for-all"):
+        gang_among_too_many_tasks(monkeypatch, "cpus:11")
 
 
 def test_an_allocation_examines_a_bounded_part_of_a_teams_demand_and_all_get_turns(

@@ -20,6 +20,8 @@ class BufferPart(IntakePart):
     _handshakes: Handshakes
     _growth: Growth
     _buffer_timer: asyncio.TimerHandle | None = None
+    _closing: frozenset[int] = frozenset()
+    """The numbers of the connections without a frame that were hung up, and whose end ZeroMQ has not yet reported."""
     relayed_bytes: Sequence[int] = ()
     """For a listener behind a relay: the relay's count of the bytes that each of its descriptors has received."""
 
@@ -41,18 +43,21 @@ class BufferPart(IntakePart):
         assert self._listener is not None
         self._listener.monitor.drain()
         numbers, known = self._handshakes.numbers(), self._connections.by_descriptor()
+        self._closing &= {*numbers.values()}
         for one in to_close(self._buffered(), self._settings.max_buffered_bytes):
             self._count("buffering_connections_closed", account=one.account, size_bytes=one.size_bytes)
             if (connection := known.get(one.descriptor)) is None:
                 is_still = partial(self._handshakes.is_still, one.descriptor, numbers[one.descriptor])
+                self._closing |= {numbers[one.descriptor]}
             else:
                 is_still = partial(self._connections.has, connection)
                 self._refuse(connection, SENDS_TOO_MUCH)
             self._listener.hang_up(one.descriptor, is_still, 0)
 
     def _buffered(self) -> Iterator[Buffered]:
-        for descriptor in self._handshakes.numbers():
-            yield Buffered("", descriptor, received_bytes(descriptor, self.relayed_bytes))
+        for descriptor, number in self._handshakes.numbers().items():
+            if number not in self._closing:
+                yield Buffered("", descriptor, received_bytes(descriptor, self.relayed_bytes))
         for descriptor, connection in self._connections.by_descriptor().items():
             if connection.is_client:
                 arrived_bytes = received_bytes(descriptor, self.relayed_bytes)

@@ -18,6 +18,7 @@ from mesos_actor.protocol.messages.scheduler import FromExecutor
 from mesos_actor.transport import buffer_guard
 from mesos_actor.transport.buffer_guard import FREE_BYTES, GROWTH_BYTES, Buffered, Growth, resident_bytes, to_close
 from mesos_actor.transport.security import Keys
+from mesos_actor.transport.zmq_sockets import Listener
 from tests.apps.port_sharing.sharing import sharing
 from tests.transport.test_zmq_flood import bob, connected
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
@@ -64,7 +65,13 @@ def master(request: pytest.FixtureRequest, world: ZmqWorld, keys: Keys, monkeypa
 
 
 @pytest.mark.zmq
-def test_unfinished_frames_without_a_key_are_closed_oldest_first(world: ZmqWorld, master: ZmqEnd) -> None:
+def test_unfinished_frames_without_a_key_are_closed_oldest_first_and_once(
+    world: ZmqWorld, master: ZmqEnd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hang_up = Listener.hang_up  # takes several looks, as on a busy host
+    monkeypatch.setattr(
+        Listener, "hang_up", lambda self, descriptor, is_still, _: hang_up(self, descriptor, is_still, 0.05)
+    )
     with ExitStack() as stack:
         strangers: list[socket.socket] = []
         for count in range(1, 4):

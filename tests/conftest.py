@@ -8,9 +8,9 @@ from pathlib import Path
 
 import hypothesis
 import pytest
-from hypothesis.internal.conjecture import providers
 
 from mesos_actor.isolation.selection import possible_here
+from tests import no_literals
 
 SHELL = ("tests/apps/", "tests/isolation/", "tests/runtime/", "tests/transport/")
 
@@ -20,13 +20,13 @@ hypothesis.settings.register_profile(
 hypothesis.settings.register_profile("explore", deadline=None, max_examples=2_000)
 hypothesis.settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 if hypothesis.settings().derandomize:
-    # Hypothesis also draws literals from whichever modules are imported by then, so examples would depend on the tests
-    # that the same worker ran before. It has no setting against that.
-    pytest.MonkeyPatch().setattr(providers, "is_local_module_file", lambda _path: False, raising=False)
+    no_literals.pytest_configure()
 
 
 def pytest_configure() -> None:
-    """Print tables at their full width. GNU readline, which pytest imports, exports COLUMNS without telling Python."""
+    """Run the garbage collector rarely, and print tables at their full width."""
+    gc.set_threshold(50_000)
+    # GNU readline, which pytest imports, exports COLUMNS without telling Python.
     os.environ.pop("COLUMNS", None)
     os.unsetenv("COLUMNS")
 
@@ -44,10 +44,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_finish() -> None:
-    """Keep the garbage collector from scanning all modules and collected tests again, and run it rarely."""
+    """Keep the garbage collector from scanning all modules and collected tests again."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(50_000)
 
 
 @pytest.fixture(autouse=True)

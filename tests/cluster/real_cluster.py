@@ -27,6 +27,7 @@ emulated machine of scripts/vm is slow."""
 LOOK_AGAIN_S = 2.0 if os.environ.get("MESOS_ACTOR_IN_VM") else 0.02
 """The shortest pause between looks. A look is often a new connection, which takes time from what it awaits."""
 
+ROOT = Path(__file__).resolve().parents[2]
 RESOURCES = "cpus:4;mem:1024;disk:1024;ports:[31000-31019]"
 
 ISOLATION = possible_here()
@@ -174,6 +175,15 @@ class Cluster(ClusterProcesses):
     def cli(self, *arguments: str, env: Mapping[str, str] | None = None, limit_s: float = LIMIT_S) -> Ended:
         """Run a command to its end."""
         return self.spawn(*arguments, env=env).ended(limit_s)
+
+    def pytest(self, *arguments: str, imports: Path = ROOT) -> str:
+        """The output of a pytest run that must pass, without this project's settings. It can import from `imports`."""
+        options = ("-q", "-p", "no:cacheprovider", "-p", "tests.no_literals", "-c", "/dev/null")
+        command = [sys.executable, "-m", "pytest", *options, "--rootdir", ".", *arguments]
+        env = self.environment() | {"PYTHONPATH": f"{imports}:{ROOT}"}
+        ended = subprocess.run(command, cwd=self.directory, env=env, capture_output=True, text=True, check=False)
+        assert ended.returncode == 0, ended.stdout + ended.stderr
+        return ended.stdout
 
     def ok(self, *arguments: str) -> str:
         """The standard output of a command that must end well."""

@@ -63,6 +63,5 @@ def test_actors_survive_their_process_program_and_master(cluster: Cluster) -> No
 def test_the_fault_tests_of_the_guide(bare: Cluster) -> None:
     bare.directory.mkdir(parents=True, exist_ok=True)
     (bare.directory / "test_guide.py").write_text("\n".join(PIECES[1:]))
-    options = ("-q", "-p", "no:cacheprovider", "-c", "/dev/null", "--rootdir", ".")
 
-    assert "4 passed, 3 xfailed" in python(bare, "-m", "pytest", *options, "test_guide.py", EXAMPLES)
+    assert "4 passed, 3 xfailed" in bare.pytest("test_guide.py", str(EXAMPLES), imports=EXAMPLES)

@@ -7,6 +7,8 @@ import signal
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.real_cluster import Cluster, gate, is_alive, until
 from tests.isolation.benches import orphans_end_is_told
 
@@ -118,6 +120,7 @@ def test_tasks_outlive_an_agent_that_is_stopped_in_order(cluster: Cluster, tmp_p
     assert cluster.cli("wait", framework_id).status == 0
 
 
+@pytest.mark.thorough
 def test_a_kill_that_was_under_way_can_be_shortened_at_the_next_agent(cluster: Cluster) -> None:
     line = "trap '' TERM; echo $$; while :; do sleep 0.1; done"
     framework_id = cluster.batch("stubborn", shell=line, group="stubborn", kill_grace="1s")

@@ -22,6 +22,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.runtime.session import run
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
+from tests.repetitions import thorough
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 PATH = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
@@ -245,7 +246,7 @@ def test_workers_can_be_ended_with_their_calls(pool: ClusterExecutor, method: st
     assert calls[-1].cancelled()
 
 
-@pytest.mark.parametrize("block", ["with pool: call.result()", "call.result()", "pool.shutdown()"])
+@pytest.mark.parametrize("block", ["with pool: call.result()", *thorough(["call.result()", "pool.shutdown()"])])
 def test_ctrl_c_ends_a_script_with_its_calls(started: Cluster, block: str) -> None:
     program = started.file(
         "sleeper.py",

@@ -57,6 +57,7 @@ def test_run_gets_the_output_of_its_second_attempt(two: Cluster, tmp_path: Path)
     assert ended.out.split()[3] != first
 
 
+@pytest.mark.thorough
 def test_a_service_moves_from_an_agent_that_is_dead(two: Cluster) -> None:
     spec = two.file("web.toml", 'name = "web"\ncommand = ["sleep", "86408"]\ncpus = 0.1\nmem = 16\nbackoff = "50ms"\n')
     framework_id = two.ok("service", "apply", spec).strip()

@@ -7,6 +7,8 @@ import re
 import signal
 from pathlib import Path
 
+import pytest
+
 from mesos_actor.apps.cli.exit_status import Exit
 from tests.cluster.real_cluster import Cluster, gate, until
 
@@ -55,6 +57,7 @@ def test_one_interrupt_ends_a_run_that_has_lost_its_master_and_says_what_is_know
     until(lambda: not cluster.pids_with("sleep 86403"), "the next master has it ended")
 
 
+@pytest.mark.thorough
 def test_a_task_that_ended_without_a_master_is_told_to_the_next(cluster: Cluster, tmp_path: Path) -> None:
     framework_id = cluster.batch("meanwhile", shell=f"{gate(tmp_path / 'go')}; touch {tmp_path}/gone; exit 4")
     cluster.until_task("t.0", "RUNNING")
@@ -68,6 +71,7 @@ def test_a_task_that_ended_without_a_master_is_told_to_the_next(cluster: Cluster
     assert cluster.cli("wait", framework_id).out == f"{framework_id} {words}\n"
 
 
+@pytest.mark.thorough
 def test_a_failover_deadline_survives_the_master(cluster: Cluster) -> None:
     spec = '{"name": "late", "failover_timeout": "8s", "task": [{"name": "late", "shell": "exec sleep 86407"}]}'
     framework_id = cluster.ok("submit", "--local", cluster.file("late.json", spec)).strip()

@@ -174,6 +174,7 @@ def test_all_are_killed_and_everything_is_there_again(masters: Masters, tmp_path
     assert masters.cli("wait", batch).status == 0
 
 
+@pytest.mark.thorough
 def test_a_rolling_restart_while_tasks_are_launched(masters: Masters, tmp_path: Path) -> None:
     masters.start_agent()
     instances = 400
@@ -288,6 +289,7 @@ def test_a_flipped_byte_is_told_and_the_others_go_on(masters: Masters) -> None:
     assert masters.weights(of=follower) == {"ads": 3_000}
 
 
+@pytest.mark.thorough
 def test_export_import_and_a_flipped_byte_in_the_snapshot(masters: Masters) -> None:
     masters.start_agent()
     masters.set_weight("ads", 1_717)
@@ -322,6 +324,7 @@ def test_export_import_and_a_flipped_byte_in_the_snapshot(masters: Masters) -> N
     refused_after(masters, follower, in_the_snapshot)
 
 
+@pytest.mark.thorough
 def test_a_leader_with_a_full_disk_hands_over_and_stays(bare_masters: Masters, small_disk: Path) -> None:
     masters = bare_masters
     masters.work_dirs[1] = small_disk
@@ -346,6 +349,7 @@ def test_a_leader_with_a_full_disk_hands_over_and_stays(bare_masters: Masters, s
 # -- started wrongly --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_a_master_with_the_keys_of_another_cluster_takes_no_part(masters: Masters) -> None:
     follower = masters.followers()[0]
     masters.until_caught_up(follower)
@@ -392,6 +396,7 @@ def test_lists_and_directories_that_do_not_fit(bare_masters: Masters) -> None:
 # -- the commands -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_masters_are_shown_and_the_lead_is_given_away(masters: Masters) -> None:
     leader = masters.until_leader()
     follower = masters.followers()[0]

@@ -55,7 +55,7 @@ def replace(cluster: Cluster, name: str, process: Process, env: Env) -> Process:
     return cluster.start_agent(name, env=env)
 
 
-@pytest.mark.parametrize("upgrade", [True, *thorough([False])], ids=["upgrade", "downgrade"])
+@pytest.mark.parametrize("upgrade", thorough([True, False]), ids=["upgrade", "downgrade"])
 def test_tasks_run_on_while_releases_change(bare: Cluster, before: Env, upgrade: bool, tmp_path: Path) -> None:
     old, new = (before, Env()) if upgrade else (Env(), before)
     master = bare.start_master(env=before)

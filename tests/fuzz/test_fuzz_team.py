@@ -76,7 +76,7 @@ def play(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 60))])
+@pytest.mark.parametrize("seed", [1, *thorough([0, *range(2, 60)])])
 def test_a_wild_team_breaks_nothing(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(build, "INVARIANTS", [one for one in build.INVARIANTS if one.name not in BY_TASK_ID])
 

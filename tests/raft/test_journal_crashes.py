@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.raft.files import Died, MemoryFiles
 from mesos_actor.raft.log import Entry, Identity, Journal
+from tests.repetitions import thorough
 
 ME = Identity("a", ("a", "b", "c"), "0123456789abcdef" * 2)
 SEGMENT_BYTES = 620
@@ -209,9 +210,10 @@ def test_what_is_found_is_what_was_and_not_older_than_the_last_sync(
 
 
 @pytest.mark.slow
-def test_many_long_lives() -> None:
+@pytest.mark.parametrize("seeds", [range(250), *thorough([range(250, 1_000)])], ids=str)
+def test_many_long_lives(seeds: range) -> None:
     """The same, of random lives that hypothesis would not make so long."""
-    for seed in range(1_000):
+    for seed in seeds:
         rng, bench = random.Random(seed), Bench()
         bench.run([(rng.choice(KINDS), rng.randrange(601), rng.randrange(601), rng.randrange(4)) for _ in range(200)])
         bench.crash(rng.randrange(999), rng.randrange(99), rng.randrange(4))

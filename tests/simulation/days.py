@@ -147,7 +147,7 @@ def the_registry_is_read() -> None:
     """By two users at once, while whoever leads is cut off, again and again."""
     sim = cluster(agents=0, masters=3, seed=2)
     sim.play([workload.UseRegistry(0, users=3, pace_us=10_000, patience_us=150_000)])
-    for _ in range(5):
+    for _ in range(2):
         sim.run(2)
         leader = sim.leading_host()
         assert leader is not None

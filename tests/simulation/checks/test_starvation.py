@@ -215,7 +215,12 @@ def idle_offers_cost_little(seconds: float = 4.5, answer: str = "decline", **gro
 
 
 @pytest.mark.parametrize(
-    ("seconds", "answer", "group"), [(4.5, "launch", {}), (0.3, "launch", {}), (4.5, "filter", {"max_running": 4})]
+    ("seconds", "answer", "group"),
+    [
+        (4.5, "launch", {}),
+        pytest.param(0.3, "launch", {}, marks=pytest.mark.thorough),
+        (4.5, "filter", {"max_running": 4}),
+    ],
 )
 def test_idle_offers_cost_little(seconds: float, answer: str, group: dict[str, Any]) -> None:
     idle_offers_cost_little(seconds, answer, **group)

@@ -435,22 +435,23 @@ def test_a_team_gets_half_of_an_agents_tasks_a_disk_limit_and_no_port_of_others(
     sim.clients.ask(lambda name: ChangeAccess(name, RULES))
     sim.run(1)
     spec = {"name": "s", "command": ["sleep", "900"], "cpus": "0.01", "mem": 128}
-    with patch.object(Context, "send", autospec=True, side_effect=Context.send) as send:
-        for owner, role, count in (("intruder", "lab", 6), ("wendy", "web", 1)):
-            submit(sim, "service", spec | {"name": role, "role": role, "instances": count}, owner)
-            sim.run(3)
+    sent: list[Message] = []
+    for kind in (LaunchContainer, RecoverContainers):
+        sim.world.listen(kind, lambda _host, message: sent.append(message))
+    for owner, role, count in (("intruder", "lab", 6), ("wendy", "web", 1)):
+        submit(sim, "service", spec | {"name": role, "role": role, "instances": count}, owner)
+        sim.run(3)
 
-    launches = [call.args[2] for call in send.call_args_list if isinstance(call.args[2], LaunchContainer)]
+    launches = [one for one in sent if isinstance(one, LaunchContainer)]
     assert Counter(one.principal for one in launches) == {"intruder": 3, "wendy": 1}
     assert {one.resources.disk_bytes() >> 20 for one in launches} == {1_024}
     assert {one.closed_ports[-1] for one in launches} == {(31_000, 31_009)}
     assert len({queue_of(one) for one in launches}) == 2
 
-    with patch.object(Context, "send", autospec=True, side_effect=Context.send) as send:
-        sim.agents[0].crash()
-        sim.agents[0].start()
-        sim.run(1)
-    asked = next(call.args[2] for call in send.call_args_list if isinstance(call.args[2], RecoverContainers))
+    sim.agents[0].crash()
+    sim.agents[0].start()
+    sim.run(1)
+    asked = next(one for one in sent if isinstance(one, RecoverContainers))
     assert Counter(one.team_name for one in asked.sandboxes) == {"lab": 3, "web": 1}
 
 

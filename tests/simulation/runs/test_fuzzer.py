@@ -40,11 +40,12 @@ from tests.simulation.workloads import ONE_CPU, One
 
 
 @pytest.mark.slow
-def test_seeds_end_well_and_cover_faults_and_rare_branches() -> None:
-    seen = swarm.play_seeds(range(20))
+@pytest.mark.parametrize("seeds", [range(8), *thorough([range(8, 60)])], ids=str)
+def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: range) -> None:
+    seen = swarm.play_seeds(seeds)
 
     assert seen.failed is None
-    assert seen.runs == 20
+    assert seen.runs == len(seeds)
     assert {"drop", "duplicate", "delay", "reorder", "crash", "cut", "dieatsync", "slowsync"} <= set(seen.faults)
     assert sum(taken for _, taken, _ in seen.sites.values()) > 0
 
@@ -150,8 +151,8 @@ def test_what_is_minimized_holds_what_matters_and_nothing_else(items: list[int],
 
 @pytest.mark.slow
 def test_shrinking_keeps_to_its_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    bugs.tasks_are_not_recovered(monkeypatch)
-    run = next(run for run in map(play_seed, range(1, 50)) if run.broken is not None)
+    bugs.accepted_resources_are_offered_again(monkeypatch)
+    run = next(run for run in map(play_seed, range(50)) if run.broken is not None)
     assert run.broken is not None
     shrinker = Shrinker(run.recorded(), run.broken, max_runs=5)
     shrinker.shrink()
@@ -210,7 +211,7 @@ def test_where_two_traces_part_is_shown() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(2), *thorough([range(2, 8)])], ids=str)
+@pytest.mark.parametrize("seeds", [range(1), *thorough([range(1, 8)])], ids=str)
 def test_seeds_are_the_same_runs_under_every_hash_seed(seeds: range) -> None:
     assert swarm.check(seeds) == ""
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.allocator.agent_pool import AgentPool
 from mesos_actor.actors.allocator.claims import Claim
@@ -17,6 +19,9 @@ from mesos_actor.actors.sharing.victims import Holding, Need
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.ownership import PREEMPTION
+
+VICTIMS_PER_PASS = 2_000
+"""The victims of one effort that a pass asks to end. More would delay the leader's heartbeats."""
 
 Owner = tuple[str, str, bool]
 """Who pauses after an effort: a principal and a role, or for a hold a team and no role; and whether it is a hold."""
@@ -34,6 +39,7 @@ class Effort:
         "is_forced",
         "is_hold",
         "owner",
+        "unasked",
         "unplaced",
         "victims",
     )
@@ -47,6 +53,8 @@ class Effort:
         self.claims: dict[AgentPool, Claim] = {}
         #: the tasks and executors that have not ended yet, with their agents
         self.victims: list[tuple[AgentId, Holding]] = []
+        #: those that were not yet asked to end
+        self.unasked: deque[tuple[AgentId, Holding]] = deque()
         #: whether the victims were told to end at once
         self.is_forced = False
         #: for a gang that is planned in parts: its needs, with the tasks that are left; empty after the last part
@@ -98,22 +106,34 @@ class Evictions:
         self.repeated = repeated
 
     def begin(self, ctx: Context, effort: Effort, agent_id: AgentId, victim: Holding) -> None:
-        """Take back an offer, or ask a task or an executor with its tasks to end."""
-        subject, framework_id = victim.subject, victim.client.framework_id
-        if isinstance(subject, str):
-            self.offers.rescind(ctx, [subject], "quota")
+        """Take back an offer, or make a task or an executor a victim, for the next calls of `ask`."""
+        if isinstance(victim.subject, str):
+            self.offers.rescind(ctx, [victim.subject], "quota")
             return
+        effort.unasked.append((agent_id, victim))
         effort.victims.append((agent_id, victim))
         # A sidecar should end with its main task. One that only has a sidecar's name is killed at the limit.
         effort.victims += ((agent_id, Holding(victim.client, one, (), ())) for one in victim.sidecars)
-        agent = self.cluster.agents[agent_id]
+
+    def ask(self, ctx: Context, effort: Effort) -> None:
+        """Ask the next `VICTIMS_PER_PASS` victims to end, each executor with its tasks."""
+        for _ in range(min(len(effort.unasked), VICTIMS_PER_PASS)):
+            agent_id, victim = effort.unasked.popleft()
+            if agent_id in self.cluster.agents and victim.client.framework_id in self.state.frameworks:
+                self._ask(ctx, effort, agent_id, victim)
+
+    def _ask(self, ctx: Context, effort: Effort, agent_id: AgentId, victim: Holding) -> None:
+        subject, framework_id, agent = victim.subject, victim.client.framework_id, self.cluster.agents[agent_id]
+        assert not isinstance(subject, str)
+        if isinstance(subject, ExecutorEntry) and not subject.held:  # its id may be a new executor's by now
+            return
         outranks = self.state.outranks(effort.client, victim.client)
         why = "has a higher priority" if outranks else "is guaranteed"
         is_seen = self.cluster.access.may_see_role(self.state.frameworks[framework_id].principal, effort.client.role)
         whose = f"in role '{effort.client.role}'" if is_seen else "of another team"
         cause = f"for a task {whose} that {why}"
         for task in tasks_of(agent, framework_id, subject):
-            if not is_ending(agent, task):
+            if task.is_live and not is_ending(agent, task):
                 self.repeated.preempted(task, None if outranks else effort.client.top_role)
                 self.tables.journal.add(ctx, "task-preempted", cause, agent_id, framework_id, task.task_id)
                 ctx.log("task_preempted", task=task.task_id, framework=framework_id, by=effort.client.framework_id)
@@ -134,7 +154,8 @@ class Evictions:
         """Forget the victims that have ended. When the longest grace period is over, end the others at once, whatever
         delays they have asked for. A custom executor that keeps its task is killed."""
         effort.victims = [one for one in effort.victims if has_not_ended(one[1].subject)]
-        if effort.is_forced or ctx.now_us < effort.began_us + self.tables.settings.preemption_max_grace_ms * 1_000:
+        limit_us = effort.began_us + self.tables.settings.preemption_max_grace_ms * 1_000
+        if effort.is_forced or effort.unasked or ctx.now_us < limit_us:
             return
         effort.is_forced = True
         for agent_id, (client, subject, *_) in effort.victims:

@@ -107,6 +107,8 @@ class Preemption:
             self._evictions.follow(ctx, effort)
             if self._is_over(ctx, effort, ranges):
                 self._end(ctx, effort)
+            else:
+                self._evictions.ask(ctx, effort)
         self._queue.expire(ctx.now_us)
         self._in_offers = None
         busy = {effort.owner for effort in self.efforts.values()}
@@ -200,6 +202,7 @@ class Preemption:
         for site in sites:
             for victim in site.victims:
                 self._evictions.begin(ctx, effort, site.pool.agent_id, victim)
+        self._evictions.ask(ctx, effort)
         return True
 
     def _wide_holds(self) -> list[Effort]:

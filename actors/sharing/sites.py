@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Hashable, Sequence
+from operator import attrgetter
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool
 from mesos_actor.actors.allocator.nodes import RoleMember
 from mesos_actor.actors.allocator.state import AllocatorState
+from mesos_actor.actors.allocator.vectors import Vector
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.actors.schedulers.constraints import first_unmet, is_one_per_agent, parse_constraint
@@ -124,37 +126,46 @@ class Sites:
         """The tasks in the order in which they are chosen: those that are ending, and then the youngest of those with
         the fewest losses. Priorities only reorder the tasks of one group, so that a high priority does not shift the
         loss to another team."""
+        ending, by_age = list[Holding](), list[Holding]()
+        for task, sidecars in sorted(self._pods(agent, evicts).items(), key=lambda pod: -pod[0].number):
+            resources = sum((one.resources for one in sidecars), task.resources) if sidecars else task.resources
+            holder, has_kill = self._holder(task.framework_id, task.role), is_ending(agent, task)
+            holding = Holding(holder, task, *self._vectors(client, resources), has_kill, sidecars)
+            if has_kill:
+                ending.append(holding)
+            else:
+                by_age.append(self._with_losses(client, agent, holding))
+        by_age.sort(key=attrgetter("losses"))
+        if not self._state.prioritized:
+            return ending + by_age
+        holders = {one.client for one in by_age}
+        priority = {one: self._state.priority_of(one) for one in holders}
+        group = {one: self._state.priority_group(one) for one in holders}
+        groups: dict[Hashable, list[Holding]] = {}
+        for holding in sorted(by_age, key=lambda one: priority[one.client])[::-1]:
+            groups.setdefault(group[holding.client], []).append(holding)
+        return ending + [groups[group[holding.client]].pop() for holding in by_age]
+
+    def _pods(self, agent: AgentEntry, with_services: bool) -> dict[TaskEntry, tuple[TaskEntry, ...]]:
+        """Each task that holds resources, with its sidecars."""
         frameworks = self._cluster.frameworks
         pods: dict[TaskEntry, list[TaskEntry]] = {}
         for task in agent.tasks:
             framework = frameworks[task.framework_id]
-            if task.held and (evicts or framework.info.labels.get(KIND_LABEL) != "service"):
+            if task.held and (with_services or framework.info.labels.get(KIND_LABEL) != "service"):
                 main = is_sidecar(task.task_id) and framework.tasks.get(TaskId(task.task_id.rpartition(":")[0]))
                 if main and main.held and main.role == task.role and main in agent.tasks:
                     pods.setdefault(main, []).append(task)
                 else:
                     pods.setdefault(task, [])
-        ending, by_age = list[Holding](), list[Holding]()
-        for task in sorted(pods, key=lambda task: -task.number):
-            resources = sum((one.resources for one in pods[task]), task.resources)
-            holding = self._holding(client, self._holder(task.framework_id, task.role), task, resources)
-            holding = holding._replace(sidecars=tuple(pods[task]))
-            if is_ending(agent, task):
-                ending.append(holding._replace(is_ending=True))
-            else:
-                by_age.append(self._with_losses(client, agent, holding))
-        by_age.sort(key=lambda one: one.losses)
-        groups: dict[Hashable, list[Holding]] = {}
-        for holding in sorted(by_age, key=lambda one: self._state.priority_of(one.client))[::-1]:
-            groups.setdefault(self._state.priority_group(holding.client), []).append(holding)
-        return ending + [groups[self._state.priority_group(holding.client)].pop() for holding in by_age]
+        return {task: tuple(sidecars) for task, sidecars in pods.items()}
 
     def _with_losses(self, client: RoleMember, agent: AgentEntry, holding: Holding) -> Holding:
         if not self._repeated or isinstance(holding.subject, str):
             return holding
         tasks = tasks_of(agent, holding.client.framework_id, holding.subject)
         losses, is_protected = self._repeated.standing(tasks, client.top_role)
-        return holding._replace(losses=losses, is_protected=is_protected)
+        return holding._replace(losses=losses, is_protected=is_protected) if losses else holding
 
     def _holder(self, framework_id: FrameworkId, role: Role) -> RoleMember:
         return self._state.frameworks[framework_id].clients[role]
@@ -162,5 +173,10 @@ class Sites:
     def _holding(
         self, client: RoleMember, holder: RoleMember, subject: TaskEntry | ExecutorEntry | OfferId, resources: Resources
     ) -> Holding:
-        vector = self._state.kinds.vector
-        return Holding(holder, subject, vector(resources.for_role(client.role)), vector(resources.unreserved()))
+        return Holding(holder, subject, *self._vectors(client, resources))
+
+    def _vectors(self, client: RoleMember, resources: Resources) -> tuple[Vector, Vector]:
+        """The part of `resources` that the client could use, and the unreserved part."""
+        usable, unreserved = resources.for_role(client.role), resources.unreserved()
+        vector = self._state.kinds.vector(usable)
+        return vector, vector if usable is unreserved else self._state.kinds.vector(unreserved)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from operator import add, sub
+from operator import add, gt, itemgetter, sub
 from typing import NamedTuple
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool
@@ -27,6 +27,13 @@ from mesos_actor.actors.allocator.vectors import Vector
 from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
 from mesos_actor.protocol.ids import OfferId
 from mesos_actor.protocol.messages.values import Demand
+
+STREAK_PER_VICTIM = 4
+"""After each so many victims in a row, a plan tries one more at once. One at a time, thousands of small tasks would
+take longer than the election timeout."""
+
+Holder = tuple[RoleMember, bool]
+"""A client, and whether its offers are meant or its tasks and executors."""
 
 
 class Holding(NamedTuple):
@@ -44,6 +51,10 @@ class Holding(NamedTuple):
     losses: int = 0
     is_protected: bool = False
     """How often the waiting framework's team has preempted this work, and whether it is protected from that team."""
+
+
+def _holder_of(holding: Holding) -> Holder:
+    return holding.client, isinstance(holding.subject, str)
 
 
 class Site:
@@ -198,22 +209,59 @@ class Planner:
         """Free the victims that one more task needs, none of which could be spared. None, and no change, if it cannot
         be done."""
         chosen: list[Holding] = []
-        holdings = iter(site.holdings)
+        start = streak = 0
         while lacking := self._lacking(site, shape):
-            helpful = (one for one in holdings if any(one.usable[place] for place in lacking))
-            victim = next((one for one in helpful if self._may_end(one) and not self._is_spared(one)), None)
-            if victim is None:
-                for one in chosen:
-                    self._free(site, one, -1)
+            victims, end = self._next_victims(site.holdings, start, lacking, 1 + streak // STREAK_PER_VICTIM)
+            if not victims:
+                self._free(site, chosen, -1)
                 return None
-            self._free(site, victim, 1)
-            chosen.append(victim)
+            self._free(site, victims, 1)
+            if len(victims) > 1 and not self._is_one_step(site, shape, lacking, victims):
+                self._free(site, victims, -1)
+                streak = 0
+                continue
+            chosen += victims
+            start, streak = end, streak + len(victims)
+        return self._needed(site, shape, chosen)
+
+    def _next_victims(
+        self, holdings: list[Holding], start: int, lacking: list[int], at_most: int
+    ) -> tuple[list[Holding], int]:
+        """The first holdings from `start` that have a lacking kind and may end, and the index after the last."""
+        victims, end = list[Holding](), start
+        may_end: dict[Holder, bool] = {}
+        amounts_of = itemgetter(*lacking, lacking[0])  # always a tuple
+        for index in range(start, len(holdings)):
+            if not any(amounts_of((one := holdings[index]).usable)):
+                continue
+            if (holder := _holder_of(one)) not in may_end:
+                may_end[holder] = self._may_end(holder)
+            if may_end[holder] and one.is_protected and victims:  # it is judged when the others have been freed
+                break
+            if may_end[holder] and not self._is_spared(one):
+                victims.append(one)
+                end = index + 1
+                if len(victims) == at_most:
+                    break
+        return victims, end
+
+    def _is_one_step(self, site: Site, shape: Vector, lacking: list[int], freed: list[Holding]) -> bool:
+        """Whether the reasons for these victims still hold after the last, so that they held for each."""
+        return self._lacking(site, shape) == lacking and all(map(self._may_end, dict.fromkeys(map(_holder_of, freed))))
+
+    def _needed(self, site: Site, shape: Vector, chosen: list[Holding]) -> list[Holding]:
+        """Take back the victims that later ones have made unnecessary, and return the others, the last first."""
         needed = chosen[-1:]
+        spare = tuple(map(sub, site.free, shape))
         for one in chosen[-2::-1]:
-            self._free(site, one, -1)
-            if self._lacking(site, shape):
-                self._free(site, one, 1)
+            if any(map(gt, one.usable, spare)):
                 needed.append(one)
+                continue
+            self._free(site, (one,), -1)
+            if self._lacking(site, shape):
+                self._free(site, (one,), 1)
+                needed.append(one)
+            spare = tuple(map(sub, site.free, shape))
         return needed
 
     def _lacking(self, site: Site, shape: Vector) -> list[int]:
@@ -229,14 +277,19 @@ class Planner:
             if amount > site.free[place] or amount > room[place] + site.reserved[place]
         ]
 
-    def _free(self, site: Site, holding: Holding, sign: int) -> None:
-        site.free = tuple(free + sign * more for free, more in zip(site.free, holding.usable, strict=True))
-        reserved = map(sub, holding.usable, holding.unreserved)
-        site.reserved = tuple(free + sign * more for free, more in zip(site.reserved, reserved, strict=True))
-        change = tuple(-sign * amount for amount in holding.unreserved)
-        self._charge(holding.client, change, is_promise=isinstance(holding.subject, str))
-        if self._state.filled is not None and holding.client.team == self._client.team:
-            site.taken = tuple(held - sign * less for held, less in zip(site.taken, holding.unreserved, strict=True))
+    def _free(self, site: Site, holdings: Sequence[Holding], sign: int) -> None:
+        """Count the holdings as ended, or with `sign` -1 as running again."""
+        by_holder: dict[Holder, list[Holding]] = {}
+        for one in holdings:
+            by_holder.setdefault(_holder_of(one), []).append(one)
+        for (client, is_offer), own in by_holder.items():
+            usable = [sign * sum(amounts) for amounts in zip(*[one.usable for one in own], strict=True)]
+            change = tuple([-sign * sum(amounts) for amounts in zip(*[one.unreserved for one in own], strict=True)])
+            site.free = tuple(map(add, site.free, usable))
+            site.reserved = tuple(map(add, site.reserved, map(add, usable, change)))
+            self._charge(client, change, is_promise=is_offer)
+            if self._state.filled is not None and client.team == self._client.team:
+                site.taken = tuple(map(add, site.taken, change))
 
     def _charge(self, client: RoleMember, vector: Vector, is_promise: bool = False) -> None:
         self._count(client, vector, is_promise, 1)
@@ -288,9 +341,9 @@ class Planner:
         self.has_spared |= is_spared
         return is_spared
 
-    def _may_end(self, holding: Holding) -> bool:
-        is_offer = isinstance(holding.subject, str)
-        return self._is_victim(holding.client) and (is_offer or self._is_victim(holding.client, by_use=True))
+    def _may_end(self, holder: Holder) -> bool:
+        client, is_offer = holder
+        return self._is_victim(client) and (is_offer or self._is_victim(client, by_use=True))
 
     def _is_victim(self, holder: RoleMember, by_use: bool = False) -> bool:
         """Whether there is a reason against the holder; with `by_use`, also without its offers and claims."""

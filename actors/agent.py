@@ -57,7 +57,6 @@ from mesos_actor.protocol.messages.agents import (
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.capabilities import AGENT_CAPABILITIES
 from mesos_actor.protocol.messages.containers import (
-    CollectGarbage,
     ContainerFailed,
     ContainersRecovered,
     GarbageCollected,
@@ -416,8 +415,7 @@ class Agent(Actor):
     @timer(GC_TIMER)
     def on_gc_timer(self, ctx: Context, _rest: str) -> None:
         """Collect old sandboxes, except those in use. The maximum age depends on disk usage."""
-        keep = self.workload.sandboxes_in_use()
-        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, keep, teams=self.workload.teams()))
+        ctx.send(SANDBOX, self.disk.collection(self.settings.gc_delay_ms))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

@@ -214,7 +214,7 @@ class FileSandbox:
             self._askers.append(sender)
         if not is_running:
             self._collect(message)
-        elif message.teams and (message.until_free_bytes or message.until_free_inodes):
+        elif message.has_rivals and (message.until_free_bytes or message.until_free_inodes):
             self._next = message
             self._collector.interrupt.set()
 

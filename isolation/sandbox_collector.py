@@ -72,7 +72,7 @@ class SandboxCollector:
         #: The time that the latest collection has waited for each team, and the teams that it has left unfinished.
         self._waited_s: defaultdict[str, float] = defaultdict(float)
         self._late: set[str] = set()
-        self._has_teams = False
+        self._has_rivals = False
         #: What is not reported yet: the removed sandboxes, and the paths that could not be removed.
         self._removed: deque[ContainerId] = deque()
         self._kept: deque[str] = deque()
@@ -84,7 +84,7 @@ class SandboxCollector:
 
     def collect(self, message: CollectGarbage) -> None:
         """Remove the sandboxes that `message` asks for."""
-        were_late, self._late, self._has_teams = self._late, set(), bool(message.teams)
+        were_late, self._late, self._has_rivals = self._late, set(), message.has_rivals
         self._waited_s.clear()
         try:
             ended = self._ended(message, were_late)
@@ -116,7 +116,7 @@ class SandboxCollector:
         is_urgent = bool(message.until_free_bytes or message.until_free_inodes)
         expired = (one for one in self._expired(message, ended) if one.team not in self._late)
         for count, (_, path, team) in enumerate(itertools.islice(expired, MAX_DELETIONS), 1):
-            if self._stop.is_set() or self.interrupt.is_set():
+            if self._stop.is_set() or self.interrupt.is_set() or (message.is_patient and self._late):
                 break
             if self._is_live(ContainerId(path.name)):
                 continue
@@ -144,8 +144,8 @@ class SandboxCollector:
     # -- teams' threads ---------------------------------------------------------------------------------------------
 
     def _submit(self, team: str, work: Callable[[], T]) -> Future[T]:
-        """Call `work` on the team's thread; without teams, on this one."""
-        if self._has_teams and not self._stop.is_set():
+        """Call `work` on the team's thread; unless there are several teams, on this one."""
+        if self._has_rivals and not self._stop.is_set():
             if team not in self._threads:
                 self._threads[team] = ThreadPoolExecutor(1, "garbage")
             return self._threads[team].submit(work)

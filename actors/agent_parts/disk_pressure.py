@@ -8,11 +8,11 @@ writes, because those writes need the space that the orders free.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import Executor, Workload
@@ -34,6 +34,8 @@ DISK = local("disk")
 CONDITION = "disk-full"
 MEASURE_AGAIN_US = 10_000_000
 """Delay before sandboxes are measured again, when no container was worth terminating."""
+MAX_LATE_US = 6 * SECOND_US
+"""How long a lack of space takes nothing else while a team's sandboxes are being removed. A launch waits longer."""
 WORTH = 10
 """A container is terminated only if that frees at least 1/WORTH of the missing space."""
 UNMEASURED = 1 << 62
@@ -57,7 +59,9 @@ class DiskPressure:
         self._collecting = self._measuring = False
         #: Whether the last collection has found something to remove.
         self._collected = True
-        self._not_before_us = 0
+        self._not_before_us = self._patient_until_us = 0
+        #: Whether the latest collection has begun before that time.
+        self._is_patient = False
 
     @property
     def full(self) -> bool:
@@ -71,7 +75,7 @@ class DiskPressure:
         if changed and message.lacking:
             self._collecting = self._measuring = False
             self._collected = True
-            self._not_before_us = 0
+            self._not_before_us, self._patient_until_us = 0, ctx.now_us + MAX_LATE_US
             self._conditions.report(ctx, CONDITION, f"{message.text}; the agent makes room", blocks_launches=True)
         elif not message.lacking:
             self._conditions.clear(ctx, CONDITION)
@@ -92,12 +96,18 @@ class DiskPressure:
         if self._collected or self._ending:
             self._ending = ContainerId("")
             self._collecting = True
-            keep = self._workload.sandboxes_in_use()
+            self._is_patient = self._workload.access.has_rivals and ctx.now_us < self._patient_until_us
             wanted_bytes = self.space.free_bytes + self.space.missing_bytes
-            ctx.send_at_once(SANDBOX, CollectGarbage(0, keep, wanted_bytes, self._workload.teams()))
+            order = replace(self.collection(), until_free_bytes=wanted_bytes, is_patient=self._is_patient)
+            ctx.send_at_once(SANDBOX, order)
         elif ctx.now_us >= self._not_before_us and self._workload.containers:
             self._measuring = True
             ctx.send_at_once(DISK, MeasureSandboxes(self.sandboxes()))
+
+    def collection(self, max_age_ms: int = 0) -> CollectGarbage:
+        """The order to remove the sandboxes that are not in use, and older than `max_age_ms`."""
+        keep, teams = self._workload.sandboxes_in_use(), self._workload.teams()
+        return CollectGarbage(max_age_ms, keep, teams=teams, has_rivals=self._workload.access.has_rivals)
 
     def sandboxes(self) -> tuple[tuple[FrameworkId, ContainerId], ...]:
         """The sandboxes that are in use."""
@@ -109,7 +119,7 @@ class DiskPressure:
         self.late_teams = message.late_teams
         if self._collecting:
             self._collecting = False
-            self._collected = bool(message.removed)
+            self._collected = bool(message.removed or (message.late_teams and self._is_patient))
 
     @handles(SandboxSizes, sender=Sender.PORT)
     def on_sizes(self, ctx: Context, _sender: Address, message: SandboxSizes) -> None:
@@ -121,7 +131,9 @@ class DiskPressure:
         self._measuring = False
         if not self.full:
             return
-        sizes, asked, teams = self.candidates(message, self.late_teams)
+        sizes, asked, teams = self.candidates(message)
+        if self.late_teams:  # their sandboxes may be all that is in the way
+            sizes = [one for one in sizes if teams[one.container_id] in self.late_teams]
         missing = self.space.missing_inodes or self.space.missing_bytes
         found = biggest_writer(sizes, asked, self.space.lacking, missing, teams)
         if found is None and self.late_teams:
@@ -138,13 +150,12 @@ class DiskPressure:
         ctx.send_at_once(CONTAINERIZER, KillContainer(found.container_id, 0, "disk", text))
 
     def candidates(
-        self, message: SandboxSizes, late: Collection[str]
+        self, message: SandboxSizes
     ) -> tuple[list[SandboxSize], dict[ContainerId, int], dict[ContainerId, str]]:
-        """Return the sizes of the containers that may be terminated, and the containers' requests and teams. A `late`
-        team's sandboxes may be all that is in the way, so no other team's containers go meanwhile."""
+        """Return the sizes of the containers that may be terminated, and the containers' requests and teams."""
         of_frameworks, containers = self._workload.teams(), self._workload.containers
         teams = {name: of_frameworks.get(entry.framework_id, "") for name, entry in containers.items()}
-        asked = {name: self._asked_bytes(name) for name in containers if not late or teams[name] in late}
+        asked = {name: self._asked_bytes(name) for name in containers}
         return [one for one in self._with_group_volumes(message.sizes) if one.container_id in asked], asked, teams
 
     def _with_group_volumes(self, sizes: Sequence[SandboxSize]) -> Iterable[SandboxSize]:

@@ -9,14 +9,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX
-from mesos_actor.actors.agent_parts.disk_pressure import DISK, MEASURE_AGAIN_US, DiskPressure, excess_of
+from mesos_actor.actors.agent_parts.disk_pressure import DISK, MAX_LATE_US, MEASURE_AGAIN_US, DiskPressure, excess_of
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import Workload
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
-    CollectGarbage,
     DiskShortage,
     GarbageCollected,
     KillContainer,
@@ -29,8 +30,6 @@ from mesos_actor.protocol.senders import Sender
 
 MAX_END_US = 5 * SECOND_US
 """How long the next step waits for the end of terminated containers."""
-MAX_LATE_US = 6 * SECOND_US
-"""How long other teams' containers are spared while one team's sandboxes are being removed. A launch waits longer."""
 MAX_SUSPECTS = 1 << 14
 """The most containers that are terminated at once because one of them keeps removed files open."""
 
@@ -49,6 +48,8 @@ class DiskShortages:
         self._missing = 0
         self._ending: list[ContainerId] = []
         self._not_before_us = self._patient_until_us = 0
+        #: Whether the latest collection has begun before that time, or before requests lacked room.
+        self._is_patient = False
         self._suspects = 1
         #: The sandboxes that were in use when the collection began.
         self._kept: tuple[tuple[FrameworkId, ContainerId], ...] = ()
@@ -56,6 +57,9 @@ class DiskShortages:
     @handles(DiskShortage, sender=Sender.PORT)
     def on_shortage(self, ctx: Context, _sender: Address, message: DiskShortage) -> None:
         """Remove ended sandboxes, unless a round is under way."""
+        if not self._workload.access.has_rivals:  # the containers are from a time with several teams
+            ctx.send_at_once(DISK, TolerateShortage(True))
+            return
         was_urgent = self._latest.free < self._latest.needed
         self._latest, is_urgent = message, message.free < message.needed
         if not is_urgent:
@@ -68,8 +72,9 @@ class DiskShortages:
             return
         self._collecting, self._kept = message, self._pressure.sandboxes()
         until_bytes, until_inodes = (0, message.wanted) if message.lacking == "inodes" else (message.wanted, 0)
-        keep, teams = self._workload.sandboxes_in_use(), self._workload.teams()
-        ctx.send_at_once(SANDBOX, CollectGarbage(0, keep, until_bytes, teams, until_inodes, message.spared_bytes))
+        self._is_patient = not is_urgent or ctx.now_us < self._patient_until_us
+        order = replace(self._pressure.collection(), spared_bytes=message.spared_bytes, is_patient=self._is_patient)
+        ctx.send_at_once(SANDBOX, replace(order, until_free_bytes=until_bytes, until_free_inodes=until_inodes))
 
     def on_collected(self, ctx: Context, message: GarbageCollected) -> None:
         """Measure the containers if the requests still lack room."""
@@ -78,7 +83,7 @@ class DiskShortages:
             return
         free = message.free_inodes if report.lacking == "inodes" else message.free_bytes
         self._not_before_us = ctx.now_us + (0 if message.removed or message.late_teams else MEASURE_AGAIN_US)
-        if free < report.needed and not self._pressure.full:
+        if free < report.needed and not (self._pressure.full or (message.late_teams and self._is_patient)):
             self._missing = report.needed - free
             sandboxes = tuple(dict.fromkeys((*self._pressure.sandboxes(), *self._kept)))
             ctx.send_at_once(DISK, MeasureSandboxes(sandboxes, is_brief=report.lacking != "inodes"))
@@ -90,13 +95,12 @@ class DiskShortages:
         missing -= sum(excess_of(one, 0, what) for one in message.sizes if one.container_id not in in_use)
         if missing <= 0 or self._pressure.full:
             return
-        late = self._pressure.late_teams
-        sizes, asked, teams = self._pressure.candidates(message, late if ctx.now_us < self._patient_until_us else ())
+        sizes, asked, teams = self._pressure.candidates(message)
         excess = {one.container_id: excess_of(one, asked[one.container_id], what) for one in sizes}
         chosen = over_requests(
             [one for one in sizes if teams[one.container_id]], excess, teams, missing, self._suspects
         )
-        is_hopeless = not (chosen or late)
+        is_hopeless = not chosen and (self._latest.is_tolerated or not self._pressure.late_teams)
         if is_hopeless and not self._latest.is_tolerated:
             text = "the requested disk exceeds what the agent can free; leave room for images when you declare `disk`"
             ctx.warn("disk_overcommitted", lacking=self._latest.lacking, missing=missing, text=text)

@@ -1,7 +1,8 @@
 """Divides a disk's free bytes, or its free inodes, among teams' containers. Pure.
 
 The containers' limits together never exceed what is free. Requests come first. The rest is lent for writes beyond them,
-in equal parts for each team, and what is not used yet is taken back when a request needs it.
+in equal parts for each team, and what is not used yet is taken back when a request needs it. No request gets the
+**cushion**, so that containers without one can go on writing while room is made.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from mesos_actor.protocol.sandbox_age import HEADROOM_PERMILLE
 
 UNLENT_SHARE = 8
 """One part in this many is not lent, so that most launches need no new division."""
+CUSHION_SHARE = 2
+"""The cushion is the low watermark divided by this."""
 SPARED_SHARE = 16
 """A shortage spares each team's ended sandboxes up to the low watermark divided by this, so that output can be read."""
 
@@ -39,19 +42,27 @@ def margins(space: Space, low_bytes: int) -> tuple[int, int]:
     return ROOM * low, ROOM * low_inodes
 
 
+def cushions(space: Space, low_bytes: int) -> tuple[int, int]:
+    """The bytes and the inodes beyond the margins that can only be lent."""
+    low, low_inodes = marks(space, low_bytes)
+    return low // CUSHION_SHARE, low_inodes // CUSHION_SHARE
+
+
 def unlent(free: int, claims: Iterable[Claim]) -> int:
     """What is left of `free` when all have reached their limits."""
     return free - sum(max(0, one.limit - one.used) for one in claims)
 
 
-def divided(free: int, claims: Sequence[Claim], *, is_overcommitted: bool = False) -> list[int]:
+def divided(free: int, cushion: int, claims: Sequence[Claim], *, is_overcommitted: bool = False) -> list[int]:
     """Return each claim's next limit. None loses what it has got of its request. If the disk `is_overcommitted`, all
     get their requests, and these do not reduce what is lent."""
     limits = [max(one.used, one.requested if is_overcommitted else min(one.limit, one.requested)) for one in claims]
     if not is_overcommitted:
         free -= sum(limits) - sum(one.used for one in claims)
-        free -= _raise(limits, claims, [one.requested for one in claims], free)
-    _raise(limits, claims, [one.ceiling for one in claims], free - free // UNLENT_SHARE)
+        free -= _raise(limits, claims, [one.requested for one in claims], free - cushion)
+    # A loan would become part of an unmet request, and so never return.
+    goals = [one.ceiling if limit >= one.requested else 0 for limit, one in zip(limits, claims, strict=True)]
+    _raise(limits, claims, goals, free - free // UNLENT_SHARE)
     return [min(limit, one.ceiling) for limit, one in zip(limits, claims, strict=True)]
 
 
@@ -74,12 +85,13 @@ def shortage(space: Space, low_bytes: int, of_bytes: Sequence[Claim], of_inodes:
     """Return the report on the resource that is shorter."""
     reports, spared_bytes = [], max(1, marks(space, low_bytes)[0] // SPARED_SHARE)
     margin_bytes, margin_inodes = margins(space, low_bytes)
-    for lacking, size, free, margin, claims in (
-        ("space", space.size_bytes, space.free_bytes, margin_bytes, of_bytes),
-        ("inodes", space.inodes, space.free_inodes, margin_inodes, of_inodes if space.inodes else ()),
+    cushion_bytes, cushion_inodes = cushions(space, low_bytes)
+    for lacking, size, free, margin, cushion, claims in (
+        ("space", space.size_bytes, space.free_bytes, margin_bytes, cushion_bytes, of_bytes),
+        ("inodes", space.inodes, space.free_inodes, margin_inodes, cushion_inodes, of_inodes if space.inodes else ()),
     ):
-        needed = margin + sum(max(0, one.requested - one.used) for one in claims)
+        needed = margin + cushion + sum(max(0, one.requested - one.used) for one in claims)
         loans = sum(max(0, one.ceiling - max(one.requested, one.used)) for one in claims)
-        wanted = needed + max(margin // ROOM, min(loans, size * HEADROOM_PERMILLE // 1_000))
+        wanted = needed + max(cushion, min(loans, size * HEADROOM_PERMILLE // 1_000))
         reports.append(DiskShortage(lacking, free, needed, wanted, spared_bytes))
     return max(reports, key=lambda one: (one.free < one.needed, one.free < one.wanted))

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.disk.claims import Claim, divided, margins, shortage, unlent
+from mesos_actor.isolation.disk.claims import Claim, cushions, divided, margins, shortage, unlent
 from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, FIRST_VOLUME_PROJECT, HEADROOM_BYTES
 from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas
@@ -229,7 +229,8 @@ class DiskLedger:
                 space.free_inodes - margin_inodes if space.inodes else UNLIMITED_BYTES,
             )
             self._unlent = list(map(unlent, free, low))
-        goals = zip(*map(partial(divided, is_overcommitted=self.is_tolerated), free, low), strict=True)
+        divide = partial(divided, is_overcommitted=self.is_tolerated)
+        goals = zip(*map(divide, free, cushions(space, self.low_bytes), low), strict=True)
         used = ((of_bytes.used, of_inodes.used) for of_bytes, of_inodes in zip(*low, strict=True))
         plan = [one for one in zip(accounts, accounts.values(), goals, used, strict=True) if one[0] not in volumes]
         return shortage(space, self.low_bytes, *high), plan

@@ -316,6 +316,10 @@ class CollectGarbage(Message, frozen=True):
     """Like `until_free_bytes`."""
     spared_bytes: int = 0
     """Set for a DiskShortage: a team keeps its newest sandboxes up to this size."""
+    has_rivals: bool = False
+    """Whether there are several teams. Only then can a collection end without a late team's sandboxes."""
+    is_patient: bool = False
+    """True: once a team is late, remove no other team's sandboxes in its place."""
 
 
 class GarbageCollected(Message, frozen=True):

@@ -66,8 +66,11 @@ class Files:
         return answer
 
     def collect(self, max_age_ms: int, *keep: ContainerId, **teams: str) -> set[str]:
+        named = {FrameworkId(name): teams[name] for name in teams}
+        return self.carry_out(CollectGarbage(max_age_ms, tuple(keep), teams=named, has_rivals=bool(teams)))
+
+    def carry_out(self, order: CollectGarbage) -> set[str]:
         async def until_told() -> Message:
-            order = CollectGarbage(max_age_ms, tuple(keep), teams={FrameworkId(name): teams[name] for name in teams})
             self.port.on_message(Address("/agent"), "", Principal("local"), order)
             while not self.answers:
                 await asyncio.sleep(0.001)
@@ -322,3 +325,24 @@ def test_a_locked_file_delays_only_its_teams_sandboxes_and_a_stop_only_once(
     waiters[0].join(10)
 
     assert (removed, waiters[0].is_alive(), len(list(hog.iterdir()))) == ({A}, False, 2)
+
+
+@pytest.mark.parametrize("has_rivals", [False, True])
+def test_a_slow_removal_is_awaited_with_one_team_and_ends_a_patient_collection_among_several(
+    files: Files, monkeypatch: pytest.MonkeyPatch, has_rivals: bool
+) -> None:
+    files.make(A, age_s=7_200)
+    (slow := Path(sandbox_of(files.work_dir, FrameworkId("slow"), B))).mkdir(parents=True)
+    os.utime(slow, (0, 0))
+
+    def remove_slowly(path: Path, stop: object) -> bool:
+        time.sleep(0.1 if path == slow else 0)
+        return True
+
+    monkeypatch.setattr("mesos_actor.isolation.sandbox_collector.remove_tree", remove_slowly)
+    monkeypatch.setattr("mesos_actor.isolation.sandbox_collector.PATIENCE_S", 0.03)
+    order = CollectGarbage(3_600_000, teams={FrameworkId("slow"): "lab"}, has_rivals=has_rivals, is_patient=True)
+
+    removed = files.carry_out(order)
+
+    assert A not in removed if has_rivals else removed == {A, B}

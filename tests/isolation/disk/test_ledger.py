@@ -113,13 +113,25 @@ def test_a_launch_waits_until_room_is_made(disk: Disk, monkeypatch: pytest.Monke
     assert wait is not None and report is not None
     (waiter := threading.Thread(target=wait, args=(threading.Event(),))).start()
     waiter.join(0.05)
-    assert (waiter.is_alive(), (report.needed - report.free) // MIB, disk.room_mib("ads")) == (True, 220, 280)
+    assert (waiter.is_alive(), (report.needed - report.free) // MIB, disk.room_mib("ads")) == (True, 225, 275)
 
     disk.write("lab", -700)
     disk.ledger.balance()
     waiter.join(5)
 
     assert (waiter.is_alive(), disk.room_mib("ads"), disk.admit("web", 100)) == (False, 510, None)
+
+
+def test_a_task_without_a_request_can_write_while_a_launch_waits(disk: Disk) -> None:
+    disk.admit("web", 100, has_default_disk=True)
+    disk.admit("lab", 700)
+    disk.write("lab", 700)
+    disk.end("lab")
+    disk.admit("lab2", 500)
+    for _ in range(5):
+        disk.ledger.balance()
+
+    assert (disk.room_mib("web"), disk.room_mib("lab2")) == (4, 274)
 
 
 def test_a_volume_and_a_grown_executor_keep_their_room(disk: Disk) -> None:

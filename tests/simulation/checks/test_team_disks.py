@@ -57,7 +57,7 @@ def the_largest_teams_tasks_without_a_request_go() -> None:
 
 
 PLANTED: list[tuple[Callable[[], None], str, object]] = [
-    (the_largest_teams_sandboxes_go, "CollectGarbage", lambda *_: CollectGarbage(1 << 40)),
+    (the_largest_teams_sandboxes_go, "replace", lambda *_, **__: CollectGarbage(1 << 40)),
     (the_largest_teams_tasks_without_a_request_go, "over_requests", lambda sizes, *_: sizes),
 ]
 

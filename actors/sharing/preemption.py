@@ -7,7 +7,8 @@ agent has one claim, so holds cannot deadlock. A **wide** hold, on more than a t
 displaced by another team's. Teams take turns in planning and in preempting on an agent (turns.py).
 
 A guaranteed gang that meets more tasks of other teams than one plan may examine preempts in **parts**. It keeps the
-claims of each part, and plans the next when its victims have ended.
+claims of each part, and plans the next when its victims have ended. Only one gang does so at a time, and no plan is
+next before its later parts: each would wait for the other's agents.
 
 Nothing here is persisted. The agents complete the kills, and a new leader plans again.
 """
@@ -172,8 +173,10 @@ class Preemption:
         planner, needs = Planner(self.state, client, True, self._offered), self._needs(client, MAX_PLANNED_TASKS)
         in_parts = bool(needs) and needs[0].demand.gang and planner.are_guaranteed(needs)
         effort = self.efforts.get(client)
-        if effort is not None and effort.unplaced:
+        if is_later_part := effort is not None and bool(effort.unplaced):
             needs = effort.remaining(needs) if in_parts else []
+        else:
+            in_parts = in_parts and not any(one.unplaced for one in self.efforts.values())
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
         group_of, is_guaranteed = self.state.priority_group, any(planner.is_guaranteed(one.shape) for one in justified)
@@ -182,7 +185,7 @@ class Preemption:
             pool for one in holds if is_guaranteed or group_of(one.client) == group_of(client) for pool in one.claims
         }
         needs, queue = needs if justified and needs[0].demand.gang else justified, self._queue
-        barred = queue.barred(client, is_guaranteed) if needs else ()
+        barred = queue.barred(client, is_guaranteed) if needs and not is_later_part else ()
         sites = self._plan(ctx, client, planner, needs, yielding, barred, in_parts)
         queue.has_planned(client, bool(sites))
         timeout_us = self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US
@@ -191,6 +194,8 @@ class Preemption:
             again = Planner(self.state, client, True, self._offered)
             later = self._plan(ctx, client, again, needs, yielding.union(blocked), barred, in_parts)
             queue.add(client, (site.pool for site in later), is_guaranteed, ctx.now_us + timeout_us + 2 * RETRY_US)
+            if effort is not None and is_later_part and later:  # the other claim may have begun as its victims ended
+                effort.deadline_us = effort.began_us + 2 * timeout_us
         until_us = ctx.now_us + 3 * RETRY_US if planner.has_spared and not sites else 0
         self.cluster.frameworks[client.framework_id].meets_protection_until_us = until_us
         if not sites:
@@ -308,6 +313,8 @@ class Preemption:
         is_later_part = in_parts and client in self.efforts and bool(self.efforts[client].unplaced)
         self._work -= excused + count * is_gang * WORK_PER_GANG_TASK
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
+        if is_cut_short and placed < count and client in unplaceable_clients(self.state, self.sites):
+            return []
         if (is_cut_short and placed < count) or (is_later_part and placed == count):
             return [site for site in sites if site.tasks]
         # A hold yields to a guarantee by itself.

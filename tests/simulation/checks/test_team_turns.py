@@ -10,6 +10,8 @@ from unittest.mock import Mock, patch
 import pytest
 
 from mesos_actor.actors.allocator import run, seats
+from mesos_actor.actors.allocator.agent_pool import AgentPool
+from mesos_actor.actors.allocator.claims import Claim
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.policy import policy_of
 from mesos_actor.actors.allocator.state import AllocatorState
@@ -18,13 +20,15 @@ from mesos_actor.actors.sharing import preemption, turns
 from mesos_actor.actors.sharing.victims import Planner
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.access import ChangeAccess
+from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.testing import InvariantViolation, Run, SimCluster
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
 from tests.actors.allocator.test_quota_book import build, quota
 from tests.protocol.test_access import rule
 from tests.simulation.checks.test_sharing import outcome, preempted, running, set_quotas, submit
-from tests.simulation.checks.test_starvation import Dawdler, among_teams
+from tests.simulation.checks.test_starvation import Dawdler, among_teams, set_teams
 from tests.simulation.cluster.test_team_bounds import why
 
 
@@ -98,20 +102,37 @@ def test_many_tasks_of_another_team_do_not_end_the_plan_for_a_gang(monkeypatch: 
     assert outcome(sim, submit(sim, 2, 0.1, "ads", by="ann", cpus=3, gang=True), 1) == "finished"
 
 
-def gang_among_too_many_tasks(
-    monkeypatch: pytest.MonkeyPatch, guarantee: str, size: int = 4
-) -> tuple[SimCluster, int, int]:
-    """One plan examines only one of four full agents. Also returns the gang's running tasks, and the preempted ones."""
+def too_many_tasks(
+    monkeypatch: pytest.MonkeyPatch, agents: int = 4, grace_s: int = 0
+) -> tuple[SimCluster, SimFramework]:
+    """lab fills all agents, of which one plan examines only one. Also returns its framework. Its tasks take
+    `grace_s` to end."""
     monkeypatch.setattr(turns, "WORK_PER_TURN", 6)
     monkeypatch.setattr(preemption, "WORK_PER_GANG_TASK", 0)
     monkeypatch.setattr(preemption, "MAX_FOREIGN_TASKS", 2)
-    sim = among_teams(4, default_limit_permille=1_000, preemption_max_grace_ms=1_000)
-    flood = submit(sim, 40, 999, "lab", by="eve", cpus=0.5)
-    sim.until(lambda: running(flood) == 32)
-    set_quotas(sim, quota("ads", guarantee))
+    master = {"default_limit_permille": 1_000, "preemption_max_grace_ms": 1_000 * max(1, grace_s)}
+    run = Run(duration_us=None, ignores_term=bool(grace_s))
+    set_teams(sim := cluster(agents=agents, resources="cpus:4;mem:1024", master=master, runs=lambda _: run))
+    flood = submit(sim, 10 * agents, 999, "lab", by="eve", cpus=0.5, kill_grace="60s")
+    sim.until(lambda: running(flood) == 8 * agents)
+    return sim, flood
+
+
+def gang_among_too_many_tasks(
+    monkeypatch: pytest.MonkeyPatch, guarantee: str, size: int = 4, *others: Quota
+) -> tuple[SimCluster, int, int]:
+    """Also returns the gang's running tasks, and the preempted ones."""
+    sim, flood = too_many_tasks(monkeypatch)
+    set_quotas(sim, quota("ads", guarantee), *others)
     gang = submit(sim, size, 999, "ads", by="ann", cpus=3, gang=True)
     sim.run(5)
     return sim, running(gang), preempted(flood)
+
+
+def claims_of(sim: SimCluster) -> dict[AgentPool, Claim]:
+    policy = policy_of(sim.leader.allocator)
+    assert policy is not None
+    return policy.state.claims
 
 
 def test_a_guaranteed_gang_preempts_more_tasks_than_one_plan_examines(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,12 +140,43 @@ def test_a_guaranteed_gang_preempts_more_tasks_than_one_plan_examines(monkeypatc
     assert gang_among_too_many_tasks(monkeypatch, "cpus:11")[1:] == (0, 0)
 
 
+def test_a_gang_that_is_too_large_for_empty_agents_preempts_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert gang_among_too_many_tasks(monkeypatch, "cpus:15", 5)[1:] == (0, 0)
+
+
 def test_a_gang_in_parts_that_fits_nowhere_gives_its_claims_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim, started, _ = gang_among_too_many_tasks(monkeypatch, "cpus:15", size=5)
-    policy = policy_of(sim.leader.allocator)
-    assert policy is not None
-    assert (started, len(policy.state.claims)) == (0, 4)
-    sim.until(lambda: not policy.state.claims, 12)
+    sim, started, _ = gang_among_too_many_tasks(monkeypatch, "cpus:12", 4, quota("lab", "cpus:7"))
+    assert (started, len(claims_of(sim))) == (0, 3)
+    sim.until(lambda: not claims_of(sim), 12)
+
+
+def test_two_gangs_in_parts_do_not_block_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, _ = too_many_tasks(monkeypatch)
+    set_quotas(sim, quota("ads", "cpus:6"), quota("web", "cpus:6"))
+    spread = {"cpus": 1.5, "gang": True, "constraints": ["hostname:UNIQUE"]}
+    gangs = [submit(sim, 4, 999, role, 0, by, **spread) for role, by in (("ads", "ann"), ("web", "wendy"))]
+    sim.run(8)
+    assert list(map(running, gangs)) == [4, 4]
+
+
+def test_a_gang_in_parts_outwaits_another_teams_preemption(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, _ = too_many_tasks(monkeypatch, 2, grace_s=15)
+    set_quotas(sim, quota("ads", "cpus:6"))
+    gang = submit(sim, 2, 999, "ads", by="ann", cpus=3, gang=True)
+    sim.run(13)
+    ((pool, claim),) = claims_of(sim).items()
+    submit(sim, 1, 999, "lab", 5, by="eve", cpus=0.5)
+    sim.run(14)
+    assert claims_of(sim).get(pool) is claim
+    sim.until(lambda: running(gang) == 2, 3)
+
+
+def test_a_plan_that_is_next_behind_a_gang_in_parts_lets_it_finish(monkeypatch: pytest.MonkeyPatch) -> None:
+    def all_after_the_first_claim(queue: turns.ClaimQueue, *_: object) -> list[AgentPool]:
+        return list(queue._state.agents.values()) if queue._state.claims else []
+
+    monkeypatch.setattr(turns.ClaimQueue, "barred", all_after_the_first_claim)
+    assert gang_among_too_many_tasks(monkeypatch, "cpus:12")[1] == 4
 
 
 def test_a_gang_that_preempts_in_parts_beyond_its_guarantee_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -101,6 +101,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         team_images_max_bytes=settings.team_images_max_bytes or _default_team_images_bytes(work_dir, settings),
         joined=joined,
         hidden=config.sources.hidden,
+        container_subnet=config.container_subnet,
     )
     return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000, ledger=config.ledger)]
 

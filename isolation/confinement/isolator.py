@@ -56,7 +56,7 @@ from mesos_actor.protocol.messages.values import Volume as HostVolume
 from mesos_actor.protocol.validation import capabilities
 from mesos_actor.protocol.validation.container import DOCKER
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
-from mesos_actor.protocol.validation.network import BRIDGE
+from mesos_actor.protocol.validation.network import BRIDGE, DEFAULT_SUBNET
 
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
@@ -68,7 +68,8 @@ NETWORKS = {"host": "host", "own": "loopback", "none": "none", BRIDGE: "join"}
 class RootIsolator(BaseIsolator):
     """Confines containers. Volumes must be under one of the host directories `volume_roots`. `confine_all` also
     confines commands without a ContainerSpec. `joined` returns a bridged container's network, and is None if the agent
-    has no bridge. `user_id` defaults to the agent's. A private launch cannot load an image from `hidden`."""
+    has no bridge. `user_id` defaults to the agent's. A private launch cannot load an image from `hidden`, and
+    one of several teams cannot pull from `container_subnet`."""
 
     name = "root"
     makes_containers = True
@@ -85,6 +86,7 @@ class RootIsolator(BaseIsolator):
         user_id: int | None = None,
         joined: Callable[[ContainerId], Joined | None] | None = None,
         hidden: tuple[Hidden, ...] = (),
+        container_subnet: str = DEFAULT_SUBNET,
     ) -> None:
         self._roots = roots_of(directory)
         # A single larger image would evict all others and still exceed the limit.
@@ -96,7 +98,8 @@ class RootIsolator(BaseIsolator):
         self._volume_roots = tuple(volume_roots)
         self._confine_all = confine_all
         self._images_max_bytes = images_max_bytes
-        self._registries = registries
+        self._registries = registries or RegistryOptions()
+        self._subnet = container_subnet
         self._rootless = (os.geteuid() if user_id is None else user_id) != 0
         self._joined = joined
         self._hidden = hidden
@@ -148,7 +151,12 @@ class RootIsolator(BaseIsolator):
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
         store = self._caches.of(launch.team_name, is_limited=launch.has_rivals)
-        image = provide(store, spec, self._registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
+        registries = self._registries
+        if launch.has_rivals:
+            registries = msgspec.structs.replace(
+                registries, closed_subnet=self._subnet, avoids_loopback=launch.avoids_loopback
+            )
+        image = provide(store, spec, registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
         self._holds[launch.container_id] = store
         hold = partial(store.hold, image.image_id, launch.container_id)
         layers = hold()

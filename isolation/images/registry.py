@@ -19,6 +19,7 @@ import msgspec
 import urllib3
 
 from mesos_actor.isolation.images.blob import verified
+from mesos_actor.isolation.images.destinations import restrict
 from mesos_actor.isolation.images.errors import Cancelled, ImageError
 from mesos_actor.isolation.images.manifest import (
     INDEXES,
@@ -70,6 +71,10 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     ca_file: str | None = None
     pause_s: float = PAUSE_S
     timeout_s: float = PULL_TIMEOUT_S
+    closed_subnet: str = ""
+    """The pull may not use an address of this subnet."""
+    avoids_loopback: bool = False
+    """Whether the pull may use the host's loopback only at the registry's own port."""
 
 
 class _Auth(msgspec.Struct, frozen=True):
@@ -133,7 +138,7 @@ class RegistrySource:
         #: Why the last request got no response.
         self._last = ""
         self._deadline_s = time.monotonic() + self._options.timeout_s
-        self._pool = _pool(self._base, self._options.ca_file)
+        self._pool = _pool(self._base, self._options)
 
     def close(self) -> None:
         self._pool.clear()
@@ -361,10 +366,14 @@ class _BlobStream:
         return answer
 
 
-def _pool(url: str, ca_file: str | None) -> urllib3.PoolManager:
+def _pool(url: str, options: RegistryOptions) -> urllib3.PoolManager:
     """A connection pool for the registry, using the proxy set in the environment."""
     parts = urlsplit(url)
     proxy = urllib.request.getproxies().get(parts.scheme)
     if proxy and not urllib.request.proxy_bypass(parts.netloc):
-        return urllib3.ProxyManager(proxy, ca_certs=ca_file)
-    return urllib3.PoolManager(ca_certs=ca_file)
+        return urllib3.ProxyManager(proxy, ca_certs=options.ca_file)
+    pool = urllib3.PoolManager(ca_certs=options.ca_file)
+    if options.closed_subnet:
+        own_port = parts.port or (443 if parts.scheme == "https" else 80)
+        restrict(pool, options.closed_subnet, own_port if options.avoids_loopback else None)
+    return pool

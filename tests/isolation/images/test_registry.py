@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import socket
 import threading
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -383,3 +384,26 @@ def test_image_on_disk_is_looked_at_each_time(store: ImageStore, tmp_path: Path)
 
     with pytest.raises(ImageError, match="the task's user may not read it"):
         provide(store, spec, reader=Reader(54_321, ()))
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize(
+    ("host", "options"),
+    [
+        ("127.9.0.2", {"closed_subnet": "127.9.0.0/24"}),
+        ("127.0.0.1", {"closed_subnet": "172.30.0.0/16", "avoids_loopback": True}),
+    ],
+)
+def test_a_teams_registry_cannot_send_the_agent_to_a_closed_address(
+    pull: Pull, registry: Registry, scheme: str, host: str, options: dict[str, Any]
+) -> None:
+    assert pull(**options).layers
+    with socket.create_server((host, 0)) as other:
+        url = f"{scheme}://{host}:{other.getsockname()[1]}/"
+        for status in (302, 401):
+            answer = {"status": status, "Location": url, "WWW_Authenticate": f'Bearer realm="{url}"'}
+            registry.fault = lambda handler, _path, answer=answer: handler.tell(**answer) or True  # type: ignore[misc]
+            with pytest.raises(ImageError, match="may not connect"):
+                pull(**options)
+            with other.accept()[0] as accepted:
+                assert accepted.recv(1) == b""

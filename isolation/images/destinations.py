@@ -1,0 +1,43 @@
+"""Keeps a team's image pull away from addresses that the team itself cannot reach.
+
+The agent pulls as root, which reaches every port of every container. A team's own registry could send it there by a
+redirect or a login, and would learn the answer.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+
+import urllib3
+from urllib3.connection import HTTPConnection, HTTPSConnection
+
+from mesos_actor.isolation.images.errors import ImageError
+
+
+def restrict(pool: urllib3.PoolManager, closed_subnet: str, loopback_port: int | None) -> None:
+    """Make the pool's requests raise ImageError before they send anything to `closed_subnet` or, unless `loopback_port`
+    is None, to another port of the loopback. It checks the connected address, so names and redirects are covered."""
+    closed = ipaddress.ip_network(closed_subnet)
+
+    class Checked(HTTPConnection):
+        def _new_conn(self) -> socket.socket:
+            connected = super()._new_conn()
+            try:
+                host, port, *_ = connected.getpeername()
+                address = ipaddress.ip_address(host)
+                address = getattr(address, "ipv4_mapped", None) or address
+                if address in closed or (address.is_loopback and loopback_port not in (None, port)):
+                    raise ImageError(f"a team's pull may not connect to {host}, port {port}; use a published port")
+            except (ImageError, OSError):
+                connected.close()
+                raise
+            return connected
+
+    class CheckedTls(Checked, HTTPSConnection):
+        pass
+
+    pool.pool_classes_by_scheme = {
+        "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": Checked}),
+        "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": CheckedTls}),
+    }

@@ -32,6 +32,7 @@ MAX_SAID = 500
 """Maximum characters of error output to report."""
 NAMESPACES = "run/netns"
 """The directory in which `ip netns` keeps namespaces (ip-netns(8))."""
+NAMESPACES_MODE = 0o711
 
 
 class NetworkError(MesosActorError):
@@ -56,6 +57,8 @@ class Connection(NamedTuple):
     udp_port: int = 0
     """The destination port before address translation; 0 for other protocols."""
     is_closed: bool = False
+    tcp_port: int = 0
+    """As `udp_port`."""
 
 
 _CONNECTION = re.compile(
@@ -154,8 +157,13 @@ class NetworkHost:
         self._set(f"proc/sys/net/ipv4/conf/{link}/route_localnet", "1")
 
     def attach(self, plan: Plan, number: int, is_routed: bool = False) -> None:
-        """Create a namespace and a veth pair that connects it to the bridge, or to the host. Raises NetworkError."""
+        """Create a namespace and a veth pair that connects it to the bridge, or to the host. Raises NetworkError,
+        OSError."""
         name = plan.link(number)
+        if is_routed:
+            # `ip netns add` waits for a lock on this directory, which any task that can read it could hold.
+            (directory := self._root / NAMESPACES).mkdir(NAMESPACES_MODE, exist_ok=True)
+            directory.chmod(NAMESPACES_MODE)
         self._do(["ip", "netns", "add", name], "", "make a network namespace")
         bridged = plan.cable_lines(number), plan.inside_lines(number)
         outside, inside = plan.routed_lines(number) if is_routed else bridged
@@ -215,8 +223,8 @@ class NetworkHost:
             ) as process:
                 for line in process.stdout or ():
                     if found := _CONNECTION(line):
-                        udp_port = int(found[5]) if found[1] == "udp" else 0
-                        yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]))
+                        udp_port, tcp_port = (int(found[5]) if found[1] == kind else 0 for kind in ("udp", "tcp"))
+                        yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]), tcp_port)
                 said = process.stderr.read(MAX_SAID) if process.stderr else ""  # it writes one line, at the end
         except OSError as error:
             raise NetworkError(f"cannot start `conntrack`: {error.strerror}") from None

@@ -1,7 +1,7 @@
 """Keeps the kernel's table of tracked connections (conntrack) consistent with the containers of the bridge network.
 
 An entry outlives its container, by five days for an abandoned TCP connection, and keeps its address translation. It
-would fill the table, lead to the address's next container, or keep a UDP client from a port's next owner. kube-proxy
+would fill the table, lead to the address's next container, or lead a client to a port's former owner. kube-proxy
 removes such entries likewise (pkg/proxy/conntrack/cleanup.go).
 """
 
@@ -77,8 +77,8 @@ class Census:
         first, last = network[GATEWAY].packed, network.broadcast_address.packed
         self._is_container: Callable[[str], bool] = lambda address: first < socket.inet_aton(address) < last
         self._opened, self._accepted = Counter[str](), Counter[str]()
-        #: (port, the address that answers, whether it was translated) of UDP entries that a container has not opened
-        self._datagrams = Counter[tuple[int, str, bool]]()
+        #: (protocol, port, the address that answers, whether it was translated) of entries that may concern a port
+        self._of_ports = Counter[tuple[str, int, str, bool]]()
         for one in connections:
             if one.is_closed and not counts_closed:
                 continue
@@ -87,22 +87,26 @@ class Census:
             if is_accepted := self._is_container(one.reply_source):
                 self._accepted[one.reply_source] += 1
             # A container's own entries are left out unless they lead to a container: a team chooses their number.
+            is_translated = one.reply_source != one.destination
             if one.udp_port and (is_accepted or not is_opened):
-                self._datagrams[one.udp_port, one.reply_source, one.reply_source != one.destination] += 1
+                self._of_ports["udp", one.udp_port, one.reply_source, is_translated] += 1
+            elif one.tcp_port and is_accepted and is_translated:  # a new connection would take over an abandoned entry
+                self._of_ports["tcp", one.tcp_port, one.reply_source, True] += 1
 
     def stale(self, endpoints: Sequence[Endpoint], is_local: Callable[[str], bool]) -> Counter[Filter]:
         """The filters of entries that belong to no endpoint or miss a port's owner, each with their number."""
-        live, owners = {one.address for one in endpoints}, dict(_udp_owners(endpoints))
+        live = {one.address for one in endpoints}
+        owners = {protocol: dict(_owners(endpoints, protocol)) for protocol in ("udp", "tcp")}
         stale = Counter[Filter]()
         for option, counts in (("--orig-src", self._opened), ("--reply-src", self._accepted)):
             stale.update({(option, address): count for address, count in counts.items() if address not in live})
-        for (port, answerer, is_translated), count in self._datagrams.items():
+        for (protocol, port, answerer, is_translated), count in self._of_ports.items():
             if is_translated:
-                is_stale = answerer in live and owners.get(port) != answerer
+                is_stale = answerer in live and owners[protocol].get(port) != answerer
             else:
-                is_stale = port in owners and is_local(answerer)
+                is_stale = port in owners[protocol] and is_local(answerer)
             if is_stale:
-                stale["--proto", "udp", "--orig-port-dst", str(port), "--reply-src", answerer] = count
+                stale["--proto", protocol, "--orig-port-dst", str(port), "--reply-src", answerer] = count
         return stale
 
     def culprits(self, endpoints: Sequence[Endpoint], allowed: int) -> list[Endpoint]:
@@ -120,11 +124,11 @@ class Census:
         return [one for one in endpoints if one.address in chosen]
 
 
-def _udp_owners(endpoints: Iterable[Endpoint]) -> Iterator[tuple[int, str]]:
-    """Each published UDP port with an address that has it; its owner comes last."""
+def _owners(endpoints: Iterable[Endpoint], protocol: str) -> Iterator[tuple[int, str]]:
+    """Each published port with an address that has it; its owner comes last."""
     for one in sorted(endpoints, key=lambda one: one.made_ns):
         address = one.address
-        yield from ((mapping.host_port, address) for mapping in one.ports if mapping.protocol == "udp")
+        yield from ((mapping.host_port, address) for mapping in one.ports if mapping.protocol == protocol)
         yield from (
             (port, address) for first, last in one.port_ranges for port in range(first, min(last, MAX_PORT) + 1)
         )

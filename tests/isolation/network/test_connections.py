@@ -70,6 +70,8 @@ def test_only_entries_of_ended_containers_and_former_owners_are_deleted(tmp_path
         Connection(REMOTE, HOST, "172.30.0.3", 31_000),
         Connection(REMOTE, HOST, "172.30.0.3"),
         Connection(REMOTE, HOST, HOST, 53),
+        Connection(REMOTE, HOST, "172.30.0.3", tcp_port=31_000),
+        Connection("172.30.0.4", "172.30.0.3", "172.30.0.3", tcp_port=31_001),
         Connection(HOST, REMOTE, REMOTE, 31_000),
         Connection(REMOTE, HOST, "172.17.0.2", 31_002),
     ]
@@ -77,6 +79,9 @@ def test_only_entries_of_ended_containers_and_former_owners_are_deleted(tmp_path
         "--orig-src 172.30.0.2": opened(2)[0],
         "--reply-src 172.30.0.2": Connection(REMOTE, HOST, "172.30.0.2"),
         "--proto udp --orig-port-dst 31001 --reply-src 172.30.0.3": Connection(REMOTE, HOST, "172.30.0.3", 31_001),
+        "--proto tcp --orig-port-dst 31001 --reply-src 172.30.0.3": Connection(
+            REMOTE, HOST, "172.30.0.3", tcp_port=31_001
+        ),
         f"--proto udp --orig-port-dst 31000 --reply-src {HOST}": Connection(REMOTE, HOST, HOST, 31_000),
     }
     host.entries = [*kept, *stale.values()]
@@ -132,10 +137,10 @@ icmp     1 29 src=1.0.0.1 dst=1.0.0.2 type=8 code=0 id=9 src=1.0.0.2 dst=1.0.0.1
     monkeypatch.setenv("PATH", str(tmp_path))
     found = NetworkHost().connections()
     assert [next(found)[2:] for _ in range(4)] == [
-        ("1.0.0.3", 0, False),
-        ("1.0.0.2", 0, True),
-        ("1.0.0.3", 6, False),
-        ("1.0.0.2", 0, False),
+        ("1.0.0.3", 0, False, 6),
+        ("1.0.0.2", 0, True, 6),
+        ("1.0.0.3", 6, False, 0),
+        ("1.0.0.2", 0, False, 0),
     ]
     with pytest.raises(NetworkError, match="not permitted; give the agent CAP_NET_ADMIN"):
         next(found)

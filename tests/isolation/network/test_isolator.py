@@ -375,3 +375,13 @@ def test_bandwidth_is_limited_in_both_directions_or_the_launch_fails(host: Prete
     isolator.prepare(wanted, "/sandbox")
     outside, inside = (line for line in host.lines if "tbf" in line)
     assert outside.startswith("qdisc replace dev ma0123abcd-") and " dev eth0 root tbf rate 80000kbit " in inside
+
+
+def test_among_teams_no_task_can_open_the_directory_that_ip_locks(host: PretendedNetwork) -> None:
+    isolator = agent(host)
+    host.spaces.chmod(0o755)
+    isolator.prepare(launch(A), "/sandbox")
+    assert host.spaces.stat().st_mode & 0o777 == 0o755
+
+    isolator.prepare(of_team("b", "ads"), "/sandbox")
+    assert host.spaces.stat().st_mode & 0o777 == 0o711

@@ -253,9 +253,10 @@ class Isolation:
     def slow(self, launch: LaunchContainer) -> bool:
         return bool(self._isolators) and any(isolator.slow(launch) for isolator in self._isolators)
 
-    def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
+    def prepare(self, launch: LaunchContainer, sandbox: str, cancelled: threading.Event | None = None) -> Contribution:
         """Prepare all isolators and merge their contributions. On failure, rolls back and raises IsolatorError. Failed
-        rollbacks are listed in its message and found again by `recover`."""
+        rollbacks are listed in its message and found again by `recover`. It also fails once `cancelled` is set: the
+        launch's ports, processors and GPUs may then belong to another task already."""
         self._check_limits(launch)
         self._check_container(launch)
         merged = Contribution()
@@ -264,6 +265,8 @@ class Isolation:
                 merged = _merged(merged, isolator.prepare(launch, sandbox), isolator.name)
                 if isinstance(isolator, _ContextKeeper):
                     isolator.keep(launch.container_id, merged)
+                if cancelled is not None and cancelled.is_set():
+                    raise IsolatorError("fetch", "cancelled")
             except Exception as error:
                 stuck = self._undo(launch.container_id, self._isolators[: number + 1])
                 if not isinstance(error, _EXPECTED):

@@ -109,7 +109,9 @@ class Preparation:
             raise NotPrepared(reason, text) from None
         return Sandbox(path, owner, waits)
 
-    def contribution(self, launch: LaunchContainer, sandbox: Sandbox) -> Contribution:
+    def contribution(
+        self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event | None = None
+    ) -> Contribution:
         """Prepare the isolators and return their merged contribution. Raises NotPrepared after rolling back."""
         if launch.command.group_volumes:
             try:
@@ -122,7 +124,7 @@ class Preparation:
             except (InvalidInput, OSError) as error:
                 raise NotPrepared("sandbox", str(error)) from None
         try:
-            added = self._isolation.prepare(launch, sandbox.path)
+            added = self._isolation.prepare(launch, sandbox.path, cancelled)
         except IsolatorError as error:
             raise NotPrepared(error.reason, error.text) from None
         return self._with_privacy(launch, sandbox, added) if launch.private or launch.secrets else added
@@ -156,7 +158,7 @@ class Preparation:
                     fetch(launch.command.uris, sandbox.path, cancelled, rights, disk_bytes, sources, launch.principal)
             if cancelled.is_set():
                 raise NotPrepared("fetch", "cancelled")
-            return self.contribution(launch, sandbox)
+            return self.contribution(launch, sandbox, cancelled)
         except FetchError as error:
             raise NotPrepared("fetch-full" if error.full else "fetch", str(error)) from None
         except CommandError as error:

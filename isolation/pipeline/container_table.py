@@ -30,10 +30,12 @@ from mesos_actor.protocol.ports import Outlet
 class Container:
     """`exit` is set when it has ended, `pid` while it runs; neither: it is being prepared or launched."""
 
-    __slots__ = ("asked", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery")
+    __slots__ = ("asked", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery", "team")
 
     def __init__(self, launch: LaunchContainer | None, recovery: int = 0) -> None:
         self.launch = launch
+        #: Its team among several, unless it was found after the agent's restart.
+        self.team = launch.team_name if launch is not None and launch.has_rivals else ""
         #: The number of RecoverContainers received before the launch. Those cannot make it an orphan.
         self.recovery = recovery
         self.pid = 0
@@ -92,14 +94,13 @@ class ContainerTable:
 
     def forget(self, container_id: ContainerId) -> None:
         """Remove and clean up a container that has exited. The next `flush` tells the launcher."""
-        del self.containers[container_id]
         self._forgotten.append(container_id)
-        self._cleaner.add(container_id)
+        self._cleaner.add(container_id, self.containers.pop(container_id).team)
 
     def fail(self, container_id: ContainerId, reason: str, text: str) -> None:
         """Remove and clean up a container whose command never ran, and report that."""
-        self.containers.pop(container_id, None)
-        self._cleaner.add(container_id)
+        container = self.containers.pop(container_id, None)
+        self._cleaner.add(container_id, "" if container is None else container.team)
         self._ends.tell_failed(container_id, reason, text)
 
     # -- events from the launcher -----------------------------------------------------------------------------------

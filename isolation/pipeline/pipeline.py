@@ -198,7 +198,7 @@ class ProcessContainerizer:
         container.preparing = None
         container_id = message.container_id
         if self._containers.get(container_id) is not container or container.exit is not None:
-            self._cleaner.add(container_id)  # killed or forgotten meanwhile
+            self._cleaner.add(container_id, container.team)  # killed or forgotten meanwhile
         elif isinstance(done, NotPrepared):
             self._table.fail(container_id, done.reason, done.text)
         else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from mesos_actor.apps.gateway.socket_holders import SocketHolders
 from mesos_actor.apps.gateway.team_meter import TeamMeter
 from mesos_actor.apps.gateway.tls import Tls
 from mesos_actor.isolation.launcher.wire import LOCK_NAME
+from mesos_actor.isolation.network.isolator import routed_address
 from mesos_actor.isolation.sandbox_browser import SandboxBrowser
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import ConfigError
@@ -68,7 +70,7 @@ class AgentHttp:
             self._server = AgentServer(LOOPBACK, port, others, queue=meter.queue)
         else:
             host = _host_of(listen).strip("[]")
-            holders, tls = SocketHolders(self._executors), None
+            holders, tls = SocketHolders(self._executors, partial(routed_address, work_dir)), None
             if config.http_tls != "off" and keys.directory is not None:
 
                 def report(error: ConfigError) -> None:

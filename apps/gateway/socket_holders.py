@@ -2,6 +2,7 @@
 
 Anybody who can connect causes a search. So one search serves all waiting connections of a Unix user, and a pause
 follows it. It begins with that user's executors, so other users' descriptors and connections do not delay an executor.
+An executor on its team's network is known by its address, and is never searched.
 """
 
 from __future__ import annotations
@@ -31,10 +32,15 @@ Endpoints = tuple[tuple[str, int], tuple[str, int]]
 
 
 class SocketHolders:
-    """`executors` returns the main process of each running executor, oldest first; 0 if it is not known yet."""
+    """`executors` returns the main process of each running executor, oldest first; 0 if it is not known yet.
+    `address_of` returns the address that only this started executor can use, or an empty one."""
 
-    def __init__(self, executors: Callable[[], dict[ContainerId, int]]) -> None:
+    def __init__(
+        self, executors: Callable[[], dict[ContainerId, int]], address_of: Callable[[ContainerId], str] = lambda _: ""
+    ) -> None:
         self.executors = executors
+        self._address_of = address_of
+        self._addresses: dict[ContainerId, str] = {}
         #: The connections that belong to executors.
         self.found: WeakKeyDictionary[HttpConnection, ContainerId] = WeakKeyDictionary()
         #: Open connections that are not authenticated yet, so at most accounts.MAX_STRANGERS; by their `_user_of`.
@@ -43,6 +49,13 @@ class SocketHolders:
 
     def search(self, connection: HttpConnection, then: Callable[[], None]) -> None:
         """Add the connection to `found` if it is an executor's, and call `then` in a later turn of the loop."""
+        known, host = self._addresses, connection.peer[0].removeprefix("::ffff:")
+        started = (name for name, pid in self.executors().items() if pid)
+        self._addresses = {name: known[name] if name in known else self._address_of(name) for name in started}
+        if holder := next((name for name, address in self._addresses.items() if address and address == host), None):
+            self.found[connection] = holder
+            asyncio.get_running_loop().call_soon(then)
+            return
         user = _user_of(connection)
         self._waiting.setdefault(user, {})[connection] = then
         if user not in self._searching:
@@ -56,7 +69,7 @@ class SocketHolders:
         try:
             while batch := self._waiting.pop(user, None):
                 cpu_s = 0.0
-                if executors := self.executors():
+                if executors := {name: pid for name, pid in self.executors().items() if not self._addresses.get(name)}:
                     connections = {_endpoints_of(one): one for one in batch if one.peer[0]}
                     holders, cpu_s = await asyncio.to_thread(_timed_search, connections, executors, user)
                     self.found.update({connections[endpoints]: holder for endpoints, holder in holders.items()})

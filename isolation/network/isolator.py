@@ -99,7 +99,7 @@ class NetworkIsolator(BaseIsolator):
             raise InvalidInput(f"container_subnet: {subnet!r} {problem}") from None
         self._host = NetworkHost() if host is None else host
         self._plan = Plan(key, written, self._host.has_ipv6())
-        self._records = ContainerRecords(work_dir / "networks", Endpoint, (RESOLVER_ENDING,))
+        self._records = _records_in(work_dir)
         #: Serializes changes, because all containers share the bridge and the table.
         self._lock = threading.Lock()
         #: Containers whose address is not released yet.
@@ -405,6 +405,16 @@ class NetworkIsolator(BaseIsolator):
         while self._notes and self._watch is not None:
             event, level, fields = self._notes.popleft()
             self._watch.log(event, level, **fields)
+
+
+def _records_in(work_dir: Path) -> ContainerRecords[Endpoint]:
+    return ContainerRecords(work_dir / "networks", Endpoint, (RESOLVER_ENDING,))
+
+
+def routed_address(work_dir: Path, container_id: ContainerId) -> str:
+    """The address of a container on its team's network, which no other can forge; empty for any other container."""
+    endpoint = _records_in(work_dir).of(container_id)
+    return endpoint.address if endpoint is not None and endpoint.is_routed else ""
 
 
 def _is_ours(launch: LaunchContainer) -> bool:

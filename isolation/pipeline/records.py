@@ -74,6 +74,13 @@ class ContainerRecords(Generic[R]):
                 else:
                     yield record
 
+    def of(self, container_id: ContainerId) -> R | None:
+        """The container's record; None if it has no readable one."""
+        try:
+            return self._decoded(Path(self._path(container_id)).read_bytes())
+        except (OSError, Unusable, msgspec.DecodeError):
+            return None
+
     def _decoded(self, data: bytes) -> R:
         """Decode a record. Earlier releases wrote a msgpack map without a checksum, recognizable by its first byte."""
         is_former = data[:1] >= _FIRST_OF_A_MAP

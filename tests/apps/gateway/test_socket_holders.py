@@ -60,3 +60,29 @@ def test_connections_that_arrive_during_a_search_share_the_next_one(monkeypatch:
     asyncio.run(flood())
 
     assert sizes == [1, 50]
+
+
+def test_an_executor_on_its_teams_network_is_known_without_a_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    addresses, searched = {"ads": "172.30.0.2", "lab": "172.30.0.3", "on-host": ""}, list[list[str]]()
+
+    def search(_connections: object, executors: Collection[str]) -> dict[Endpoints, ContainerId]:
+        searched.append(list(executors))
+        return {}
+
+    async def holder(host: str) -> ContainerId | None:
+        holders = SocketHolders(lambda: {ContainerId(name): os.getpid() for name in addresses}, addresses.__getitem__)
+        server, done = AgentServer("", 0, lambda *_: Principal(""), holders), asyncio.Event()
+        connection = HttpConnection(server, str, InputTurns(str, bool), None)
+        connection.peer, connection.here = (host, 1), "10.0.0.1:1"
+        holders.search(connection, done.set)
+        await asyncio.wait_for(done.wait(), LIMIT_S)
+        return holders.found.get(connection)
+
+    monkeypatch.setattr(socket_holders, "holders_of", search)
+
+    assert [asyncio.run(holder(host)) for host in ("172.30.0.2", "::ffff:172.30.0.3", "172.30.0.4")] == [
+        "ads",
+        "lab",
+        None,
+    ]
+    assert searched == [["on-host"]]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 from collections.abc import Collection
 from pathlib import Path
@@ -17,6 +18,8 @@ from mesos_actor.protocol.validation.team_limits import MEM_PER_PID_BYTES, MEM_P
 SYSCTL = Path("/proc/sys")
 AIO_EVENT_BYTES = 32
 """The memory that a task pays for each event of io_setup(2)."""
+FILE_BYTES = 128
+"""Less than the memory that a task pays for each open file."""
 HIGHEST_PID_MAX = 1 << 22
 MIN_NEIGHBOURS = 1 << 22
 """Entries of the ARP table, which all network namespaces share. A task makes one for each address that it tries."""
@@ -34,6 +37,8 @@ def unenforced(
     # A task's own terminal comes on top of those that it opens.
     needed_terminals = 2 * resources.mem_bytes() // MEM_PER_TERMINAL_BYTES
     is_tracking = (max_connections := _setting(sysctl / "net/netfilter/nf_conntrack_max")) > 0
+    # Tasks may then use half of what sockets may buffer before the kernel slows or drops everybody's traffic.
+    needed_pages = 2 * resources.mem_bytes() // mmap.PAGESIZE
     lacking = {
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",
@@ -41,7 +46,9 @@ def unenforced(
         "pid-max": _setting(sysctl / "kernel/pid_max") < needed_pids,
         "pty-max": _setting(sysctl / "kernel/pty/max") - _setting(sysctl / "kernel/pty/reserve") < needed_terminals,
         "aio-max": _setting(sysctl / "fs/aio-max-nr") < resources.mem_bytes() // AIO_EVENT_BYTES,
-        # The setting is visible only in the host's own network namespace.
+        "file-max": 0 < _setting(sysctl / "fs/file-max") < resources.mem_bytes() // FILE_BYTES,
+        # These settings are visible only in the host's own network namespace.
+        "socket-memory": any(0 < _setting(sysctl / f"net/ipv4/{kind}_mem") < needed_pages for kind in ("tcp", "udp")),
         "neighbours": 0 < _setting(sysctl / "net/ipv4/neigh/default/gc_thresh3") < MIN_NEIGHBOURS,
         "conntrack": is_tracking and max_connections < MIN_CONNECTIONS,
         "conntrack-program": is_tracking and not NetworkHost().has_conntrack(),
@@ -52,4 +59,5 @@ def unenforced(
 
 
 def _setting(path: Path) -> int:
-    return int(path.read_text()) if path.exists() else 0
+    """The setting's first number; 0 if it does not exist."""
+    return int(path.read_text().split()[0]) if path.exists() else 0

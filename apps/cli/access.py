@@ -39,6 +39,11 @@ UNENFORCED = {
     "pid-max": "kernel.pid_max is low, so a team can take all process ids; set it to 4194304 and restart the agent",
     "pty-max": "kernel.pty.max is low, so a team can take all terminals; set it to 1048576 and restart the agent",
     "aio-max": "fs.aio-max-nr is low, so a task can take all of it; set it to 1099511627776 and restart the agent",
+    "file-max": "fs.file-max is low, so a task can take all open files; set it to 1099511627776 and restart the agent",
+    "socket-memory": (
+        "net.ipv4.tcp_mem or udp_mem is low, so a task's unread data can stop others' traffic; set all three numbers "
+        "of each to 17179869184 and restart the agent"
+    ),
     "neighbours": (
         "net.ipv4.neigh.default.gc_thresh3 is low, so a task can fill the ARP table; set it to 4194304 and restart the "
         "agent"

@@ -39,6 +39,7 @@ def unenforced(
     is_tracking = (max_connections := _setting(sysctl / "net/netfilter/nf_conntrack_max")) > 0
     # Tasks may then use half of what sockets may buffer before the kernel slows or drops everybody's traffic.
     needed_pages = 2 * resources.mem_bytes() // mmap.PAGESIZE
+    socket_pages = min(_setting(sysctl / "net/ipv4/tcp_mem"), _setting(sysctl / "net/ipv4/udp_mem"))
     lacking = {
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",
@@ -48,7 +49,7 @@ def unenforced(
         "aio-max": _setting(sysctl / "fs/aio-max-nr") < resources.mem_bytes() // AIO_EVENT_BYTES,
         "file-max": 0 < _setting(sysctl / "fs/file-max") < resources.mem_bytes() // FILE_BYTES,
         # These settings are visible only in the host's own network namespace.
-        "socket-memory": any(0 < _setting(sysctl / f"net/ipv4/{kind}_mem") < needed_pages for kind in ("tcp", "udp")),
+        "socket-memory": 0 < socket_pages < needed_pages,
         "neighbours": 0 < _setting(sysctl / "net/ipv4/neigh/default/gc_thresh3") < MIN_NEIGHBOURS,
         "conntrack": is_tracking and max_connections < MIN_CONNECTIONS,
         "conntrack-program": is_tracking and not NetworkHost().has_conntrack(),

@@ -54,6 +54,7 @@ def test_an_agent_names_what_its_host_lacks(tmp_path: Path) -> None:
         (tmp_path / "net/netfilter/nf_conntrack_max").write_text(f"{value}\n")
         (neighbours / "gc_thresh3").write_text(f"{value}\n")
         assert {name in lacking(4_096, "cgroups") for name in ("neighbours", "conntrack")} == {is_low}
+    (tmp_path / "net/ipv4/udp_mem").write_text("17179869184\n")
     for name, setting, low in (
         ("file-max", "fs/file-max", "400000"),
         ("socket-memory", "net/ipv4/tcp_mem", "47000\t63000\t94000"),

@@ -8,7 +8,7 @@ from typing import Final
 
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.messages.check_values import COMMAND, HTTP, HTTPS, TCP
-from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, RLimit, Task, TaskLimits
+from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, ExecutorInfo, RLimit, Task, TaskLimits
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import scalar_text
@@ -29,6 +29,9 @@ PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
 Python process."""
 MAX_EXECUTOR_STRINGS = 2_000
 """The arguments, variables and URIs of a custom executor among several teams. Its agent encodes them for each task."""
+MEM_PER_STRING_BYTES, MEM_PER_CHARACTER_BYTES = 1_024, 32
+"""What a task must request for each argument, name and value of its command, and for each character in them. The
+processes beside a container keep a copy outside its limit, which then takes about a sixth of the request at most."""
 MAX_TASK_LABELS: Final = 100
 """Each label adds to the time of a request for an agent's state, also after its task has ended."""
 MAX_DISCOVERY_ITEMS: Final = 200
@@ -141,7 +144,18 @@ def among_teams_error(task: Task) -> str | None:
     if count > MAX_EXECUTOR_STRINGS:
         most = f"among several teams, use at most {MAX_EXECUTOR_STRINGS}"
         return f"its executor has {count} arguments, variables and URIs; {most}"
-    return None
+    return _command_size_error(task.executor or task)
+
+
+def _command_size_error(one: Task | ExecutorInfo) -> str | None:
+    if one.command is None:
+        return None
+    strings = (*one.command.argv, *one.command.env, *one.command.env.values())
+    needed_bytes = len(strings) * MEM_PER_STRING_BYTES + sum(map(len, strings)) * MEM_PER_CHARACTER_BYTES
+    if needed_bytes <= max(MIN_MEM_BYTES, one.resources.mem_bytes()):
+        return None
+    needed = f"{-(-needed_bytes >> 20)} MiB of 'mem'"
+    return f"among several teams, its arguments and variables need {needed}; request that much, or use a file"
 
 
 def pinning_error(task: Task, offered_millicpus: int, processors: int | None) -> str | None:

@@ -139,6 +139,13 @@ def test_a_teams_container_has_no_limit_on_a_rate_of_its_disk(field: str) -> Non
     assert ["leave it out" in (among_teams_error(task) or "") for task in tasks] == [field != "io_weight"] * 2
 
 
+@pytest.mark.parametrize("argv", [["x"] * 40_000, ["x" * 100_000] * 12])
+def test_a_teams_large_command_needs_memory(argv: list[str]) -> None:
+    small, large = (among_teams_error(command_task("t", argv, Resources.of(cpus=1, mem=mem))) for mem in (32, 48))
+
+    assert ("MiB of 'mem'" in str(small), large) == (True, None)
+
+
 @pytest.mark.parametrize("is_revocable", [False, True])
 def test_a_team_pins_no_revocable_cpus(is_revocable: bool) -> None:
     size = Resources.of(cpus=1, mem=32)

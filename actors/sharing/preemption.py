@@ -173,7 +173,8 @@ class Preemption:
         planner, needs = Planner(self.state, client, True, self._offered), self._needs(client, MAX_PLANNED_TASKS)
         in_parts = bool(needs) and needs[0].demand.gang and planner.are_guaranteed(needs)
         effort = self.efforts.get(client)
-        if is_later_part := effort is not None and bool(effort.unplaced):
+        is_later_part = effort is not None and bool(effort.unplaced)
+        if effort is not None and is_later_part:
             needs = effort.remaining(needs) if in_parts else []
         else:
             in_parts = in_parts and not any(one.unplaced for one in self.efforts.values())

@@ -39,12 +39,14 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     destination is the host's loopback.
 
     A tracked connection can outlive its container, and the address may then be another team's. So teams are compared
-    for every packet.
+    for every packet. It can also outlive a port's owner and keep its translation, until connections.py deletes it. So a
+    datagram or a connection's first packet reaches a team only through a port that the team has now.
     """
     ours, bridge = f'"{plan.prefix}*"', f'"{plan.bridge}"'
     published, port_ranges = _forwarded(endpoints)
     addresses = {f'"{plan.link(one.number)}"': one.address for one in endpoints if one.is_routed}
     sets, limits, within, sources = _team_lines(plan, endpoints)
+    port_sets, owners = _owner_lines(endpoints)
     lead = (
         "fib daddr type local dnat ip to meta l4proto . th dport map @published\n"
         "    meta l4proto { tcp, udp } fib daddr type local dnat ip to th dport map @ranges"
@@ -61,7 +63,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
-  }}{sets}
+  }}{sets}{port_sets}
   chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname {ours} ip daddr 127.0.0.0/8 drop
@@ -79,8 +81,13 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     type nat hook output priority -100; policy accept;
     {lead}
   }}
+  chain owners {{
+    ct direction reply return
+    tcp flags & (syn | ack) != syn return{owners}
+  }}
   chain from_host {{
     type filter hook output priority 0; policy accept;
+    ct status dnat jump owners
     oifname != @routed accept
     ct state established,related accept
     ct status dnat accept
@@ -90,6 +97,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   chain forward {{
     type filter hook forward priority 0; policy accept;
     iifname {bridge} ip saddr != {plan.subnet} drop
+    ct status dnat jump owners
     ct status dnat accept{within}
     iifname @routed ip daddr {plan.subnet} drop
     ct state established,related accept
@@ -127,6 +135,25 @@ def _team_lines(plan: Plan, endpoints: Iterable[Endpoint]) -> tuple[str, str, st
     return sets, limits, within, sources
 
 
+def _owner_lines(endpoints: Iterable[Endpoint]) -> tuple[str, str]:
+    """For all teams with routed containers: the sets of their present ports, and their rules in the chain owners."""
+    ports: dict[int, list[ranges.Range]] = {}
+    taken = bytearray(MAX_PORT + 1)
+    for one in sorted(endpoints, key=lambda one: -one.made_ns):
+        mapped = ((mapping.host_port, mapping.host_port) for mapping in one.ports)
+        own = list(_take(taken, ranges.canonical((*one.port_ranges, *mapped))))
+        if one.is_routed:
+            ports.setdefault(one.team_number, []).extend(own)
+    sets = owners = ""
+    for number, own in sorted(ports.items()):
+        elements = _elements(map(_range_text, ranges.canonical(own)))
+        sets += f"\n  set ports{number} {{\n    type inet_service; flags interval{elements}\n  }}"
+        owners += (
+            f"\n    ip daddr @team{number} meta l4proto {{ tcp, udp }} ct original proto-dst != @ports{number} drop"
+        )
+    return sets, owners
+
+
 def source_ports(team_number: int, highest: int) -> ranges.Range:
     """A team's part of SOURCE_PORTS, on a host whose teams have numbers from 1 to `highest`."""
     width = (SOURCE_PORTS[1] - SOURCE_PORTS[0] + 1) // max(MIN_SOURCE_PARTS, highest)
@@ -145,7 +172,7 @@ def _forwarded(endpoints: Iterable[Endpoint]) -> tuple[list[str], list[str]]:
                 target = f"{one.address} . {mapping.container_port}"
                 published.setdefault(f"{mapping.protocol} . {mapping.host_port}", target)
         if one.port_ranges:
-            port_ranges += _range_elements(_take(taken, one.port_ranges), one.address)
+            port_ranges += (f"{_range_text(own)} : {one.address}" for own in _take(taken, one.port_ranges))
     return [f"{key} : {target}" for key, target in published.items()], port_ranges
 
 
@@ -156,8 +183,9 @@ def _take(taken: bytearray, wanted: ranges.Ranges) -> Iterator[ranges.Range]:
         taken[first : last + 1] = b"\1" * (last + 1 - first)
 
 
-def _range_elements(ports: Iterable[ranges.Range], address: str) -> Iterator[str]:
-    return (f"{first}-{last} : {address}" if first < last else f"{first} : {address}" for first, last in ports)
+def _range_text(ports: ranges.Range) -> str:
+    first, last = ports
+    return f"{first}-{last}" if first < last else str(first)
 
 
 def _elements(items: Iterable[str]) -> str:

@@ -292,9 +292,10 @@ def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench,
     isolator.start(Log())
     with ExitStack() as stack:
 
-        def start(name: str, team: str, port: int) -> socket.socket:
+        def start(name: str, team: str, port: int, resources: str = "") -> socket.socket:
             stack.callback(isolator.cleanup, ContainerId(name))
-            isolator.prepare(of_team(name, team), "")
+            launch = of_team(name, team)
+            isolator.prepare(replace(launch, resources=Resources.parse(resources)) if resources else launch, "")
             joined = isolator.joined(ContainerId(name))
             assert joined is not None
             return stack.enter_context(socket_at(Path(joined.namespace).name, port))
@@ -323,3 +324,14 @@ def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench,
         mate.sendto(b"mate", address)
         assert private.recv(99) == b"mate"
         assert Path("/proc/sys/net/ipv6/conf/ma0123abcd-2/disable_ipv6").read_text() == "1\n"
+
+        # A port's former owner gets nothing more from its clients, although their entries lead to it.
+        for name in "ef":
+            isolator.cleanup(ContainerId(name))
+        former = start("g", "lab", 31_000, "ports:[31000-31000]")
+        client.sendto(b"before", (HOST, 31_000))
+        assert former.recv(99) == b"before"
+        start("h", "ads", 31_000, "ports:[31000-31000]")
+        client.sendto(b"after", (HOST, 31_000))
+        lab.sendto(b"lab", (isolator.endpoints()[-2].address, 31_000))
+        assert former.recv(99) == b"lab"

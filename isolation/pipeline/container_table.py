@@ -34,7 +34,7 @@ class Container:
 
     def __init__(self, launch: LaunchContainer | None, recovery: int = 0) -> None:
         self.launch = launch
-        #: Its team among several, unless it was found after the agent's restart.
+        #: Its team, which has its own thread for cleanups.
         self.team = launch.team_name if launch is not None and launch.has_rivals else ""
         #: The number of RecoverContainers received before the launch. Those cannot make it an orphan.
         self.recovery = recovery
@@ -213,6 +213,9 @@ class ContainerTable:
             judged = container.recovery < self._recoveries and not container.orphan
             if judged and container_id not in asked:
                 self._make_orphan(container_id, container)
+        for sandbox in message.sandboxes:
+            if (known := self.containers.get(sandbox.container_id)) is not None and known.launch is None:
+                known.team = sandbox.team_name
         found = []
         for container_id in message.container_ids:
             known = self.containers.get(container_id)

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
 
 import pytest
 
+from mesos_actor.isolation.pipeline.cleanup import Cleaner
 from mesos_actor.isolation.pipeline.isolator import (
     BaseIsolator,
     Contribution,
@@ -18,14 +20,16 @@ from mesos_actor.isolation.pipeline.isolator import (
     Limitation,
 )
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.protocol.ids import ContainerId, OperationId
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
+    ContainersRecovered,
     ContainerStarted,
     ContainerUsage,
     ForgetContainer,
     KillContainer,
+    KnownSandbox,
     LaunchContainer,
     MeasureContainers,
     RecoverContainers,
@@ -291,6 +295,21 @@ def test_leftovers_of_a_former_life_are_cleaned_up(made: Made) -> None:
 
     bench.until(lambda: "1 cleanup left.000000000009" in diary, f"cleaned up; {diary}")
     assert f"1 cleanup {A}" not in diary
+
+
+@pytest.mark.cluster
+def test_a_recovered_container_is_cleaned_up_on_its_teams_thread(made: Made) -> None:
+    bench = made(Diary("1", []))
+    bench.send(launch(A, Command(("true",))))
+    bench.expect(ContainerExited, A)
+    bench.restart_agent()
+    bench.send(RecoverContainers((A,), sandboxes=(KnownSandbox(A, FrameworkId("f"), team_name="lab"),)))
+    bench.expect(ContainersRecovered)
+
+    with patch.object(Cleaner, "add") as add:
+        bench.send(ForgetContainer(A))
+
+    add.assert_called_once_with(A, "lab")
 
 
 @pytest.mark.cluster

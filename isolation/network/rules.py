@@ -46,7 +46,6 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     published, port_ranges = _forwarded(endpoints)
     addresses = {f'"{plan.link(one.number)}"': one.address for one in endpoints if one.is_routed}
     sets, limits, within, sources = _team_lines(plan, endpoints)
-    port_sets, owners = _owner_lines(endpoints)
     lead = (
         "fib daddr type local dnat ip to meta l4proto . th dport map @published\n"
         "    meta l4proto { tcp, udp } fib daddr type local dnat ip to th dport map @ranges"
@@ -63,7 +62,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
-  }}{sets}{port_sets}
+  }}{sets}{_owners(endpoints)}
   chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname {ours} ip daddr 127.0.0.0/8 drop
@@ -80,10 +79,6 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   chain output {{
     type nat hook output priority -100; policy accept;
     {lead}
-  }}
-  chain owners {{
-    ct direction reply return
-    tcp flags & (syn | ack) != syn return{owners}
   }}
   chain from_host {{
     type filter hook output priority 0; policy accept;
@@ -135,8 +130,8 @@ def _team_lines(plan: Plan, endpoints: Iterable[Endpoint]) -> tuple[str, str, st
     return sets, limits, within, sources
 
 
-def _owner_lines(endpoints: Iterable[Endpoint]) -> tuple[str, str]:
-    """For all teams with routed containers: the sets of their present ports, and their rules in the chain owners."""
+def _owners(endpoints: Iterable[Endpoint]) -> str:
+    """The present ports of each team with routed containers, and the chain that drops what comes by other ports."""
     ports: dict[int, list[ranges.Range]] = {}
     taken = bytearray(MAX_PORT + 1)
     for one in sorted(endpoints, key=lambda one: -one.made_ns):
@@ -151,7 +146,8 @@ def _owner_lines(endpoints: Iterable[Endpoint]) -> tuple[str, str]:
         owners += (
             f"\n    ip daddr @team{number} meta l4proto {{ tcp, udp }} ct original proto-dst != @ports{number} drop"
         )
-    return sets, owners
+    later_packets = "ct direction reply return\n    tcp flags & (syn | ack) != syn return"
+    return f"{sets}\n  chain owners {{\n    {later_packets}{owners}\n  }}"
 
 
 def source_ports(team_number: int, highest: int) -> ranges.Range:

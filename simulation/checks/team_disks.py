@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesos_actor.actors.agent_parts.disk_pressure import DISK
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import DiskShortage, KillContainer
 from mesos_actor.simulation.checks.base import ClusterInvariant
@@ -26,6 +27,8 @@ class RequestedDiskIsFree(ClusterInvariant):
         sim.world.listen(KillContainer, self._killed)
 
     def look(self, event: Event) -> None:
+        if event.sender != DISK:  # the agent ignores it too
+            return
         report, agent = event.message, self.agent_on(event.host)
         assert isinstance(report, DiskShortage) and agent is not None
         claims, size_bytes = agent.disk_claims(), agent.space().size_bytes

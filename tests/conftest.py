@@ -14,9 +14,10 @@ from tests import no_literals
 
 SHELL = ("tests/apps/", "tests/isolation/", "tests/runtime/", "tests/transport/")
 
-hypothesis.settings.register_profile(
-    "ci", deadline=None, derandomize=True, database=None, max_examples=60, print_blob=True
-)
+for profile, examples in (("ci", 30), ("thorough", 60)):
+    hypothesis.settings.register_profile(
+        profile, deadline=None, derandomize=True, database=None, max_examples=examples, print_blob=True
+    )
 hypothesis.settings.register_profile("explore", deadline=None, max_examples=2_000)
 hypothesis.settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 if hypothesis.settings().derandomize:

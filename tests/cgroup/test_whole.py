@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.apps.cli import app
 from mesos_actor.isolation.linux import tree_name
 from mesos_actor.transport.security import create_cluster_key
 from tests.cluster.real_cluster import RESOURCES, Cluster, until
@@ -64,7 +65,9 @@ def small_disk(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_only_in_the_machine")
-def test_one_host_uses_cgroups_and_tells_why_a_task_was_killed(place: Path) -> None:
+def test_one_host_uses_cgroups_and_tells_why_a_task_was_killed(
+    place: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
     """The short form of the next test. Each further process of ours takes half a minute of emulation."""
     create_cluster_key(keys := place / "keys-of-one")
     one = Cluster(place / "one", keys)
@@ -73,9 +76,13 @@ def test_one_host_uses_cgroups_and_tells_why_a_task_was_killed(place: Path) -> N
         one.start("both", "--port", "0", "--work-dir", str(one.directory / "work"), "--resources", RESOURCES, env=env)
         one.masters = one.ready("both")["address"]
         show = "cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/pids.max"
-        hog = one.cli("run", "--mem", "64", "--limit", "pids:30", "--shell", "--", f"{show}; {GROW}")
+        for name, value in one.environment().items():
+            monkeypatch.setenv(name, value)
+        with pytest.raises(SystemExit) as ended:
+            app.run(["run", "--mem", "64", "--limit", "pids:30", "--shell", "--", f"{show}; {GROW}"])
 
-        assert (hog.status, hog.out) == (128 + signal.SIGKILL, "30\n"), f"{hog}\n{one.logs()}"
+        out, err = capfd.readouterr()
+        assert (ended.value.code, out) == (128 + signal.SIGKILL, "30\n"), f"{err}\n{one.logs()}"
         assert [row["reason"] for row in one.rows("tasks")] == ["CONTAINER_LIMITATION_MEMORY"]
     finally:
         one.end()

@@ -80,6 +80,7 @@ def test_a_launcher_that_was_killed_is_replaced_and_its_task_adopted(cluster: Cl
     assert message in cluster.cli("wait", framework_id).out
 
 
+@pytest.mark.thorough
 def test_agent_and_launcher_killed_at_once(cluster: Cluster, tmp_path: Path) -> None:
     ends = cluster.batch("ends", shell=f"echo $$; {gate(tmp_path / 'end')}; exit 3", group="ends")
     goes = cluster.batch("goes", shell="echo $$; exec sleep 86406", group="goes")

@@ -22,6 +22,7 @@ def test_two_masters_on_one_work_directory(cluster: Cluster) -> None:
     assert cluster.rows("status")[0]["agents"]["active"] == 1
 
 
+@pytest.mark.thorough
 def test_two_agents_on_one_work_directory(cluster: Cluster) -> None:
     second = cluster.cli("start", "--as", "agent", "--work-dir", str(cluster.directory / "h1"))
 
@@ -31,6 +32,7 @@ def test_two_agents_on_one_work_directory(cluster: Cluster) -> None:
     assert len(cluster.rows("agents")) == 1
 
 
+@pytest.mark.thorough
 def test_a_port_that_is_taken(cluster: Cluster) -> None:
     port = cluster.masters.rpartition(":")[2]
     for role in ("master", "both", "agent"):

@@ -40,6 +40,7 @@ def test_a_frozen_agents_tasks_run_elsewhere_and_never_twice_in_the_end(two: Clu
     assert len((tmp_path / "ran").read_text().split()) == 2
 
 
+@pytest.mark.thorough
 def test_run_gets_the_output_of_its_second_attempt(two: Cluster, tmp_path: Path) -> None:
     line = f"echo on $MESOS_AGENT_ID; {gate(tmp_path / 'go')}; echo end"
     run = two.spawn("run", "--cpus", "0.1", "--shell", "--", line)

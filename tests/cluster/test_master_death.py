@@ -91,6 +91,7 @@ def test_a_failover_deadline_survives_the_master(cluster: Cluster) -> None:
     until(lambda: not cluster.pids_with("sleep 86407"), "its task has been ended")
 
 
+@pytest.mark.thorough
 def test_a_master_ends_at_once_when_asked_and_tasks_run_on(cluster: Cluster, tmp_path: Path) -> None:
     framework_id = cluster.batch("on", shell=gate(tmp_path / "go"))
     cluster.until_task("t.0", "RUNNING")

@@ -150,6 +150,7 @@ def test_a_leader_that_was_stopped_steps_down_and_its_orders_count_no_more(maste
 # -- all of them ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_all_are_killed_and_everything_is_there_again(masters: Masters, tmp_path: Path) -> None:
     masters.start_agent()
     batch = masters.batch("long", shell=f"{gate(tmp_path / 'go')}; exit 0")
@@ -196,6 +197,7 @@ def test_a_rolling_restart_while_tasks_are_launched(masters: Masters, tmp_path: 
     assert during[0], "the tasks were too few to be disturbed"
 
 
+@pytest.mark.thorough
 def test_a_cluster_begins_only_when_all_its_masters_were_initialized(bare_masters: Masters) -> None:
     masters = bare_masters
     for n in (1, 2):
@@ -368,6 +370,7 @@ def test_a_master_with_the_keys_of_another_cluster_takes_no_part(masters: Master
     assert masters.weights(of=follower) == {"ads": 4_000}
 
 
+@pytest.mark.thorough
 def test_lists_and_directories_that_do_not_fit(bare_masters: Masters) -> None:
     """No cluster is needed to see these."""
     masters = bare_masters

@@ -93,6 +93,7 @@ def test_the_pymesos_operator_driver_reads_and_follows_events(clients: str, mast
     assert lines == ["agent h1", "added pymesos", "TASK_STAGING", "TASK_RUNNING", "TASK_FINISHED", "removed pymesos"]
 
 
+@pytest.mark.thorough
 def test_a_pymesos_scheduler_with_a_secret_outlives_the_leader(clients: str, bare: Cluster, tmp_path: Path) -> None:
     ports = {f"127.0.0.1:{port}": str(port) for port in free_ports(3)}
     bare.masters = ",".join(ports)

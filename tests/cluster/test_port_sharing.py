@@ -71,6 +71,7 @@ def test_the_cluster_goes_on_when_the_sharing_process_is_killed(sharing: Cluster
     assert "port_sharing_ended" in sharing.logs()
 
 
+@pytest.mark.thorough
 def test_a_master_that_is_killed_takes_the_process_along_and_gets_its_port_again(sharing: Cluster) -> None:
     assert get(sharing, "/health") == (200, "")
     killed = [sharing_process(sharing), *sharing.pids_with("apps.gateway")]

@@ -7,6 +7,8 @@ import os
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.real_cluster import Cluster, gate, until
 
 TWO_STAGES = """
@@ -50,6 +52,7 @@ def test_a_failed_task_is_tried_again_as_often_as_asked(shared: Cluster, tmp_pat
     assert (tmp_path / "tries").read_text() == "x\n" * 3
 
 
+@pytest.mark.thorough
 def test_what_failed_is_run_again_and_nothing_else(shared: Cluster, tmp_path: Path) -> None:
     line = f"echo $MESOS_ACTOR_ITEM >> {tmp_path}/ran; [ $MESOS_ACTOR_ITEM != b ] || [ -e {tmp_path}/mended ]"
     small = ("--cpus", "0.1", "--mem", "16")

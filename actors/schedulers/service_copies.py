@@ -18,7 +18,7 @@ from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.values import Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState, is_terminal
+from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal
 
 GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
 """Not terminal for Mesos, but the slot must be refilled."""
@@ -31,6 +31,11 @@ HARMLESS_US = 24 * 3_600 * 1_000_000
 def is_own_fault(status: Status) -> bool:
     """Whether the task has ended by itself, or was killed by its health check."""
     return status.state in OWN_FAULT or status.is_killed_as_unhealthy
+
+
+def is_refused(status: Status) -> bool:
+    """Whether a bound of the agent or the master has dropped the launch, and would drop the next one too."""
+    return status.state is TaskState.DROPPED and status.reason in (Reason.AGENT_FULL, Reason.TASK_UNAUTHORIZED)
 
 
 def is_over(status: Status) -> bool:
@@ -264,8 +269,8 @@ class ServiceCopies:
         if own_fault:
             copy.not_before_us = now_us + self.backoff(copy.failures)
             copy.failures += 1
-        elif status.state is TaskState.DROPPED and self.spec.volume is not None:
-            copy.not_before_us = now_us + self.backoff_us  # its only agent would refuse it again
+        elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volume is not None):
+            copy.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
         if status.state is not TaskState.UNREACHABLE:
             copy.agent_losses = 0
         elif not asked:

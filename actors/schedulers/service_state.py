@@ -21,6 +21,7 @@ from mesos_actor.actors.schedulers.service_copies import (
     Trial,
     is_over,
     is_own_fault,
+    is_refused,
 )
 from mesos_actor.actors.schedulers.service_version import Version
 from mesos_actor.actors.schedulers.specs import STOP_FIRST, ServiceSpec
@@ -382,6 +383,9 @@ class ServiceState(ServiceCopies):
         since_us = successor.since_us if successor.is_alone else 0
         copy.successor = Successor(since_us=since_us, is_alone=successor.is_alone)
         self._keep(copy)
+        if is_refused(status):
+            self.trial.not_before_us = max(self.trial.not_before_us, now_us + self.backoff_us)
+            self._keep_trial()
         if not is_own_fault(status) and status.state is not TaskState.UNREACHABLE:
             return
         self.trial.not_before_us = now_us + self.backoff(self.trial.failures)

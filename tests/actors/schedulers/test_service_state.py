@@ -14,7 +14,7 @@ from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
 from mesos_actor.protocol.message_sizes import task_bytes
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import Source, TaskState
+from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 S = 1_000_000
 
@@ -59,6 +59,20 @@ def test_a_copy_that_dies_is_started_again_after_a_growing_wait() -> None:
 
     assert second.task_id == "web.1.2"
     assert service.next_wake_us(12 * S) == 14 * S
+
+
+@pytest.mark.parametrize("reason", [Reason.AGENT_FULL, Reason.TASK_UNAUTHORIZED])
+@pytest.mark.parametrize("is_update", [False, True])
+def test_a_launch_that_a_bound_refuses_is_repeated_after_a_pause(reason: Reason, is_update: bool) -> None:
+    service = running(instances=1) if is_update else ServiceState(spec(instances=1))
+    if is_update:
+        service.apply(spec(instances=1, command=["new"]))
+        service.advance(10 * S)
+    for now_us in range(10 * S, 20 * S, S):
+        (task,) = service.place(offer(), now_us)
+        service.note(Status(task.task_id, TaskState.DROPPED, Source.AGENT, reason=reason), now_us)
+
+        assert (service.place(offer(), now_us), service.next_wake_us(now_us)) == ([], now_us + S)
 
 
 def test_a_copy_that_lives_for_long_has_not_failed_lately() -> None:

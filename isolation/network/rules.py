@@ -11,6 +11,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 
 from mesos_actor.isolation.network.plan import Endpoint, Plan
+from mesos_actor.protocol.messages.values import PortMapping
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.validation.network import MAX_PORT
 
@@ -22,6 +23,8 @@ one of them, because a client's packet to it would pass for the reply to a team'
 MIN_SOURCE_PARTS = 4
 """SOURCE_PORTS is divided into at least this many parts, so that a new team finds an unused one."""
 _UNMARKED = re.compile(b"\0+")
+
+_OwnedPorts = tuple[Endpoint, list[PortMapping], list[ranges.Range]]
 
 
 def no_rules(plan: Plan) -> str:
@@ -43,7 +46,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     datagram or a connection's first packet reaches a team only through a port that the team has now.
     """
     ours, bridge = f'"{plan.prefix}*"', f'"{plan.bridge}"'
-    published, port_ranges = _forwarded(endpoints)
+    published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
     addresses = {f'"{plan.link(one.number)}"': one.address for one in endpoints if one.is_routed}
     sets, limits, within, sources = _team_lines(plan, endpoints)
     lead = (
@@ -62,7 +65,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
-  }}{sets}{_owners(endpoints)}
+  }}{sets}{_owners(owned)}
   chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname {ours} ip daddr 127.0.0.0/8 drop
@@ -130,15 +133,12 @@ def _team_lines(plan: Plan, endpoints: Iterable[Endpoint]) -> tuple[str, str, st
     return sets, limits, within, sources
 
 
-def _owners(endpoints: Iterable[Endpoint]) -> str:
+def _owners(owned: Iterable[_OwnedPorts]) -> str:
     """The present ports of each team with routed containers, and the chain that drops what comes by other ports."""
     ports: dict[int, list[ranges.Range]] = {}
-    taken = bytearray(MAX_PORT + 1)
-    for one in sorted(endpoints, key=lambda one: -one.made_ns):
-        mapped = ((mapping.host_port, mapping.host_port) for mapping in one.ports)
-        own = list(_take(taken, ranges.canonical((*one.port_ranges, *mapped))))
+    for one, mappings, port_ranges in owned:
         if one.is_routed:
-            ports.setdefault(one.team_number, []).extend(own)
+            ports.setdefault(one.team_number, []).extend((*_host_ports(mappings), *port_ranges))
     sets = owners = ""
     for number, own in sorted(ports.items()):
         elements = _elements(map(_range_text, ranges.canonical(own)))
@@ -157,19 +157,29 @@ def source_ports(team_number: int, highest: int) -> ranges.Range:
     return first, first + width - 1
 
 
-def _forwarded(endpoints: Iterable[Endpoint]) -> tuple[list[str], list[str]]:
-    """The elements of the maps `published` and `ranges`. A port that several endpoints have leads to the newest."""
+def _forwarded(owned: Iterable[_OwnedPorts]) -> tuple[list[str], list[str]]:
+    """The elements of the maps `published` and `ranges`."""
     published: dict[str, str] = {}
-    port_ranges: list[str] = []
+    elements: list[str] = []
+    for one, mappings, port_ranges in owned:
+        for mapping in mappings:
+            published[f"{mapping.protocol} . {mapping.host_port}"] = f"{one.address} . {mapping.container_port}"
+        elements += (f"{_range_text(own)} : {one.address}" for own in port_ranges)
+    return [f"{key} : {target}" for key, target in published.items()], elements
+
+
+def _owned_ports(endpoints: Iterable[Endpoint]) -> Iterator[_OwnedPorts]:
+    """Yield each endpoint with the ports that lead to it. A port that several have belongs to the newest."""
     taken = bytearray(MAX_PORT + 1)  # a list of ranges would be scanned for each endpoint
     for one in sorted(endpoints, key=lambda one: -one.made_ns):
-        for mapping in one.ports:
-            if not taken[mapping.host_port]:
-                target = f"{one.address} . {mapping.container_port}"
-                published.setdefault(f"{mapping.protocol} . {mapping.host_port}", target)
-        if one.port_ranges:
-            port_ranges += (f"{_range_text(own)} : {one.address}" for own in _take(taken, one.port_ranges))
-    return [f"{key} : {target}" for key, target in published.items()], port_ranges
+        mappings = [mapping for mapping in one.ports if not taken[mapping.host_port]]
+        yield one, mappings, list(_take(taken, one.port_ranges))
+        for mapping in mappings:
+            taken[mapping.host_port] = 1
+
+
+def _host_ports(mappings: Iterable[PortMapping]) -> Iterator[ranges.Range]:
+    return ((mapping.host_port, mapping.host_port) for mapping in mappings)
 
 
 def _take(taken: bytearray, wanted: ranges.Ranges) -> Iterator[ranges.Range]:

@@ -279,6 +279,8 @@ def one_command(
         shell, command = (shell, command) if command else (True, [RUN_ITEM])
     if not command and not image:
         raise typer.BadParameter("give what to run after --, or an --image that says so itself")
+    if revocable and revocable_cpus:
+        raise typer.BadParameter("--revocable borrows memory, and --revocable-cpus does not; give only one of them")
     if shell and len(command) != 1:
         raise typer.BadParameter("with --shell, give the whole line as one word, in quotes")
     if command and not shell and re.search(r"\s", command[0]) and "/" not in command[0]:

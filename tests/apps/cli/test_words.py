@@ -108,6 +108,10 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
         assert cli("run", "--image", "host/python:3", "--entrypoint", given, "--", "x").status == 0
     assert cli("run", "--entrypoint", "/app", "--", "x").status == 2
     assert cli("run", "--image", "host/python:3", "--entrypoint", "/app", "--shell", "--", "x").status == 2
+    assert cli("run", "--revocable", "--revocable-cpus", "--", "x").status == 2
+    for option, expected_value in (("--revocable", True), ("--revocable-cpus", "cpus")):
+        assert cli("run", option, "--", "x").status == 0
+        assert specs.pop().task[0].revocable == expected_value
 
     volumes = (Volume("/a", "/b", True), Volume("/c", "/d"))
     expected = ContainerSpec("host/python:3", "linux", volumes, "own", "never", True)

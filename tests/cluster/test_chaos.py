@@ -12,7 +12,7 @@ import pytest
 
 def test_a_short_run_loses_nothing(tmp_path: Path) -> None:
     kept = tmp_path / "kept"
-    command = [sys.executable, "-m", "mesos_actor", "chaos", "--kills", "4", "--kill", "masters,agents,frameworks"]
+    command = [sys.executable, "-m", "mesos_actor", "chaos", "--kills", "8", "--kill", "masters,agents,frameworks"]
     command += ["--pause", "--agents", "2", "--seed", "5", "--json", "--keep", str(kept)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=200)
 

@@ -145,7 +145,7 @@ class RegistryPort:
                 self._now_s(),
                 settings.keep_entries,
             )
-            self.replica.members.limit_version(settings.max_version)
+            self.use_settings(settings)
             self._check_key()
             self._writer = SnapshotWriter(self.replica, opened.snapshots, settings)
         except BaseException:
@@ -157,6 +157,11 @@ class RegistryPort:
             self._log("registry_log_cut", "warning", bytes=opened.journal.cut_bytes)
         self._outlet.call_later(0, self._settle)
         self._settling = True
+
+    def use_settings(self, settings: NodeSettings) -> None:
+        """Apply the settings that may change while the port runs."""
+        self.replica.members.limit_version(settings.max_version)
+        self.replica.election_timeout_ms = settings.election_timeout_ms
 
     def _check_key(self) -> None:
         """Raise StorageError if our key is not the cluster's. The fingerprint is persisted as soon as this disk is a

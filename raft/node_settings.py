@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+from typing import Protocol
+
 import msgspec
 
 from mesos_actor.raft.pysyncobj_core import Timing
+
+
+class MasterChoices(Protocol):
+    """The part of `MasterSettings` that concerns the replica."""
+
+    @property
+    def election_timeout_ms(self) -> int: ...
+    @property
+    def max_registry_version(self) -> int: ...
 
 
 class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -22,6 +33,16 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """A larger snapshot is written in steps of this size."""
     max_version: int = 0
     """The newest version of the rules that this replica announces and starts; 0: the newest of this release."""
+    election_timeout_ms: int = 0
+    """How long a leader may be silent; 0: as `timing` says."""
+
+    def with_master(self, master: MasterChoices) -> NodeSettings:
+        """Return a copy with the values that the master's settings give; a 0 there changes nothing."""
+        return msgspec.structs.replace(
+            self,
+            max_version=master.max_registry_version or self.max_version,
+            election_timeout_ms=master.election_timeout_ms or self.election_timeout_ms,
+        )
 
     def compaction(self, entries: int, size_bytes: int) -> tuple[bool, int]:
         """Return whether a snapshot is due after so many entries of this total size, and how many entries to keep."""

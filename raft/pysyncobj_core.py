@@ -54,6 +54,8 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     """A leader steps down after this long without replies from a majority."""
     lost_link_ms: int = 100
     """A follower whose link to the leader broke (kill -9 closes it at once) requests votes within this time."""
+    teams_election_ms: int = 3_000
+    """Replaces `election_min_ms` for a known leader of several teams, because one team can make its steps long."""
 
 
 class Hooks(Protocol):
@@ -152,7 +154,6 @@ class _Core(_SyncObj):  # type: ignore[misc]
             appendEntriesPeriod=timing.heartbeat_ms / 1_000,
             raftMinTimeout=timing.election_min_ms / 1_000,
             raftMaxTimeout=timing.election_max_ms / 1_000,
-            leaderFallbackTimeout=timing.fallback_ms / 1_000,
             connectionTimeout=max(3.5, timing.election_max_ms / 1_000),
         )
         peers = [_Peer(other) for other in others]
@@ -200,6 +201,7 @@ class Engine:
         self.me = me
         self.others = others
         self.journal = journal
+        self._fallback_s = timing.fallback_ms / 1_000
         self._core = _Core(me, others, timing, hooks, rng)
         self._peers = {other: _Peer(other) for other in others}
         self._core._SyncObj__raftLog = journal
@@ -260,16 +262,17 @@ class Engine:
 
     # -- time ---------------------------------------------------------------------------------------------------------
 
-    def tick(self, now_s: float) -> None:
-        """Campaign after the election timeout, commit entries that a majority has, step down without a majority."""
+    def tick(self, now_s: float, grace_s: float) -> None:
+        """Campaign after the election timeout, commit entries that a majority has, and step down if no majority has
+        answered for `fallback_ms` and `grace_s`."""
         assert not self.journal.dirty, "the commit rule counts our own copy, which must be safe"
         _CLOCK[0] = now_s
+        self._core.conf.leaderFallbackTimeout = self._fallback_s + grace_s
         if self.leads or now_s > self.election_deadline_s:  # otherwise pysyncobj has nothing to do
             self._core.doTick(0.0)
 
     def postpone_election(self, now_s: float) -> None:
         """Restart the random election timeout, because a leader exists or may exist."""
-        _CLOCK[0] = now_s
         self._core._SyncObj__raftElectionDeadline = now_s + self._core._SyncObj__generateRaftTimeout()
 
     # -- terms and votes ----------------------------------------------------------------------------------------------
@@ -285,9 +288,9 @@ class Engine:
         self._core._SyncObj__setState(0)
         self._core._SyncObj__raftLeader = None
 
-    def follow(self, leader: str, now_s: float) -> None:
-        """Accept `leader` as the leader of the current term."""
-        self.postpone_election(now_s)
+    def follow(self, leader: str, now_s: float, grace_s: float) -> None:
+        """Accept `leader` as the leader of the current term, and add `grace_s` to the next election timeout."""
+        self.postpone_election(now_s + grace_s)
         self._core._SyncObj__setState(0)
         self._core._SyncObj__raftLeader = self._peers[leader]
 

@@ -81,6 +81,8 @@ class Replica:
         """When the leader's last message arrived."""
         self.ahead_us = 0
         """How far our clock is ahead of the last leader's, as measured by that leader."""
+        self.election_timeout_ms = 0
+        """The operator's choice of how long a leader may be silent; 0: as `timing` says."""
         self._link_lost = False
         #: other members that granted the current pre-vote or vote
         self._granted: set[str] = set()
@@ -147,6 +149,13 @@ class Replica:
             return 0.0
         return None if self.heard_s is None else now_s - self.heard_s
 
+    @property
+    def grace_s(self) -> float:
+        """How much longer than `election_min_ms` a leader may be silent while its links are open."""
+        timing = self._timing
+        default_ms = timing.teams_election_ms if self.machine.state.access.team_count > 1 else 0
+        return max(0, (self.election_timeout_ms or default_ms) - timing.election_min_ms) / 1_000
+
     def next_wake_s(self) -> float:
         """When `tick` must be called at the latest; infinity for a group of one that has its leader."""
         engine = self.engine
@@ -170,7 +179,7 @@ class Replica:
             if self.members.may_stand:
                 self._ask_first()
         campaigning = self._taking_over
-        engine.tick(now_s)
+        engine.tick(now_s, self.grace_s)
         if campaigning and engine.state != "follower":
             self._taking_over = False
         self.leadership.look_after(now_s)
@@ -201,7 +210,7 @@ class Replica:
         if self.engine.leads:
             return True
         silent_s = self.silent_s(self.now_s)
-        recent = silent_s is not None and silent_s < self._timing.election_min_ms / 1_000
+        recent = silent_s is not None and silent_s < self._timing.election_min_ms / 1_000 + self.grace_s
         return bool(self.engine.leader) and recent and not self._link_lost
 
     # -- messages -----------------------------------------------------------------------------------------------------
@@ -301,7 +310,7 @@ class Replica:
             self.adopt(term)
         if peer != engine.leader:
             self._assembly = Assembly()  # another leader's snapshot may be an older one
-        engine.follow(peer, self.now_s)
+        engine.follow(peer, self.now_s, self.grace_s)
         self.heard_s, self._link_lost, self._may_campaign = self.now_s, False, self._taking_over
         if self._taking_over:  # a heartbeat in the same turn must not cancel a TakeOver, which is sent only once
             engine.election_deadline_s = 0.0

@@ -40,6 +40,7 @@ _SWITCH = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false"
 _MAY_BE_ZERO = (
     "history_max_age_ms",
     "event_write_delay_ms",
+    "election_timeout_ms",
     "max_registry_version",
     "max_completed_",
     "gc_delay_ms",
@@ -52,6 +53,8 @@ _MAY_BE_ZERO = (
     "output_file_bytes",
     "team_images_max_bytes",
 )
+_ELECTION_MS = range(500, 10_001)
+"""Below it, a few late heartbeats cause an election. Above it, the transport gives up on a silent master first."""
 
 
 def refused(where: str, value: object, problem: str, fix: str) -> ConfigError:
@@ -138,6 +141,8 @@ def measure(where: str, name: str, value: object, *, bare: bool) -> int:
         found = duration_ms(where, value, bare=bare)
         if found < lowest:
             raise refused(where, value, "is no time at all", _DURATION_FIX)
+        if name == "election_timeout_ms" and found and found not in _ELECTION_MS:
+            raise refused(where, value, "is out of range", "write a duration from 500ms to 10s")
         return found
     if name.endswith("_bytes"):
         return size_bytes(where, value, lowest)

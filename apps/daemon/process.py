@@ -181,7 +181,9 @@ class Daemon:
         if self.agent is not None:
             self.agent.reload(config)
         if self.registry is not None:
-            self.registry.replica.members.limit_version(config.master.max_registry_version)
+            from mesos_actor.raft.node_settings import NodeSettings
+
+            self.registry.use_settings(NodeSettings().with_master(config.master))
         if self.history is not None:
             from mesos_actor.apps.history.assembly import retention_of
 
@@ -246,7 +248,7 @@ class Daemon:
             config.masters,
             "trial" if self.part.role == "both" else config.registry_start,
             self.keys.fingerprint if self.keys is not None else "",
-            NodeSettings(max_version=config.master.max_registry_version),
+            NodeSettings().with_master(config.master),
             # A single-host cluster moves as a whole, so its location needs no check.
             location=Location() if self.part.role == "both" else location_of(self._directory()),
         )

@@ -24,7 +24,10 @@ from mesos_actor.runtime.config_values import without_password
 ACCEPTS: Mapping[type[Message], Sender] = {ReloadSettings: Sender.KEY_HOLDER}
 
 _OF_PORTS = {
-    "master": ("disk_low_bytes", "history_max_age_ms", "history_max_bytes", "max_registry_version"),
+    "master": (
+        *("disk_low_bytes", "history_max_age_ms", "history_max_bytes"),
+        *("election_timeout_ms", "max_registry_version"),
+    ),
     "agent": ("disk_low_bytes", "fetcher_cache_bytes", "fetcher_stall_timeout_ms", "output_file_bytes", "output_files"),
 }
 """The settings that the process passes to its ports in `on_change`."""

@@ -91,7 +91,7 @@ class SimCluster:
             made.cluster_keys = lambda: self.cluster_keys
             return made
 
-        registry = registry_settings or NodeSettings()
+        registry = (registry_settings or NodeSettings()).with_master(master_settings)
         history = Retention(master_settings.history_max_age_ms * 1_000, master_settings.history_max_bytes)
         self.masters = [
             SimMaster(

@@ -292,6 +292,8 @@ def test_resources_and_attributes_may_lie_in_files(tmp_path: Path) -> None:
         ({"master.offer_timeout": "30 fortnights"}, "is not a duration"),
         ({"master.offer_timeout": "0.5ms"}, "is not a whole number of milliseconds"),
         ({"master.offer_timeout": "0s"}, "is no time at all"),
+        ({"master.election_timeout": "499ms"}, "is out of range; write a duration from 500ms to 10s"),
+        ({"master.election_timeout": "11s"}, "is out of range"),
         ({"master.offer_timeout": "999999w"}, "is longer than ten years"),
         ({"master.offer_timeout_ms": -5}, "is out of range"),
         ({"master.max_agents": 0}, "is out of range; write a number from 1 to 1000000000"),

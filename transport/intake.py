@@ -10,7 +10,7 @@ its size plus `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 
 import msgspec
@@ -73,11 +73,13 @@ class Account:
     """One account's queues, one per node. These are also served round-robin, so a flooding client delays its user's
     other clients no more than any other client does."""
 
-    __slots__ = ("cost_bytes", "costs_bytes", "is_client", "messages", "name", "nodes")
+    __slots__ = ("cost_bytes", "costs_bytes", "is_client", "messages", "name", "nodes", "principal")
 
-    def __init__(self, name: str, is_client: bool) -> None:
+    def __init__(self, name: str, principal: Principal) -> None:
         self.name = name
-        self.is_client = is_client
+        #: The sender of its first parcel.
+        self.principal = principal
+        self.is_client = not is_trusted(principal)
         #: Each node's queue, oldest parcel first. The first node is served next.
         self.nodes: dict[Node, deque[Parcel]] = {}
         #: The queued cost of each node.
@@ -124,19 +126,21 @@ class Intake:
         """The named account; None if it has nothing queued."""
         return self._accounts.get(name)
 
-    def greediest(self) -> Account:
-        """The account with the highest queued cost. The intake must not be empty."""
-        return max(self._accounts.values(), key=lambda account: account.cost_bytes)
-
-    def greediest_client(self) -> Account:
-        """The client's or executor's account with the highest queued cost. There must be one."""
-        return max((one for one in self._accounts.values() if one.is_client), key=lambda account: account.cost_bytes)
+    def greediest(self, holder_of: Callable[[Principal], str], only_clients: bool = False) -> Account:
+        """The account with the highest queued cost, of the holder whose accounts have most together. `holder_of` is
+        called for clients and executors; any other account is its own holder. There must be an account."""
+        held: dict[str, list[Account]] = {}
+        for one in self._accounts.values():
+            if one.is_client or not only_clients:
+                held.setdefault(holder_of(one.principal) if one.is_client else one.name, []).append(one)
+        accounts = max(held.values(), key=lambda accounts: sum(one.cost_bytes for one in accounts))
+        return max(accounts, key=lambda one: one.cost_bytes)
 
     def add(self, name: str, parcel: Parcel) -> Account:
         """Append `parcel` to its node's queue."""
         account = self._accounts.get(name)
         if account is None:
-            account = self._accounts[name] = Account(name, not is_trusted(parcel.principal))
+            account = self._accounts[name] = Account(name, parcel.principal)
             if name not in self.paused:
                 self.turns.append(account)
         account.nodes.setdefault(parcel.node, deque()).append(parcel)

@@ -1,4 +1,4 @@
-"""Counts the large frames that ZeroMQ has taken for clients but not written yet.
+"""Counts the frames that ZeroMQ has taken for clients but not written yet.
 
 ZeroMQ limits their number for each connection, not their size. A client that reads slowly on many connections could
 otherwise keep gigabytes there without ever blocking a link.
@@ -13,7 +13,7 @@ import zmq
 from mesos_actor.transport.zmq_links import Link
 
 MIN_TRACKED_BYTES = 16 << 10
-"""Tracking a shorter frame would cost more than sending it."""
+"""One frame is tracked for this many bytes: tracking each short frame would cost more than sending it."""
 COUNT_EVERY_BYTES = 8 << 20
 
 
@@ -30,7 +30,7 @@ class UnsentFrames:
         return self._uncounted_bytes >= COUNT_EVERY_BYTES
 
     def add(self, link: Link, tracker: zmq.MessageTracker, size_bytes: int) -> None:
-        """Note a frame that the socket has taken."""
+        """Note a frame that the socket has taken. `size_bytes` includes the untracked frames before it."""
         self._frames.setdefault(link, deque()).append((tracker, size_bytes))
         self._uncounted_bytes += size_bytes
 

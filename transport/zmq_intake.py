@@ -78,7 +78,7 @@ class IntakePart(SendingHalf):
     """Set in a master's process."""
     known_teams: dict[str, Callable[[Principal], str]]
     """By actor: returns a sender's team, or an empty one, where `teams` does not: in a follower or an agent. Such a
-    team pays only for decoding dense messages."""
+    team shares the limits on connections and memory, but pays only for decoding dense messages."""
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
         """See transport.Regulated."""
@@ -135,6 +135,10 @@ class IntakePart(SendingHalf):
 
     def _known_team(self, principal: Principal) -> str:
         return next(filter(None, (team_of(principal) for team_of in self.known_teams.values())), "")
+
+    def _holder_of(self, principal: Principal) -> str:
+        """See Connection.holder. A team can have any number of executors, so their limits must not add up."""
+        return self._team_of(principal) or self._known_team(principal) or principal
 
     def payer_of(self, to: Address, sender: Address, principal: Principal, message: Message) -> str:
         """See transport.Meter."""
@@ -213,10 +217,9 @@ class IntakePart(SendingHalf):
 
     def _cut_off_the_greediest(self, account: Account) -> None:
         settings = self._settings
-        if self._intake.clients_bytes > settings.max_waiting_clients_bytes:
-            account = self._intake.greediest_client()
-        elif self._intake.cost_bytes > settings.max_waiting_total_bytes:
-            account = self._intake.greediest()
+        only_clients = self._intake.clients_bytes > settings.max_waiting_clients_bytes
+        if only_clients or self._intake.cost_bytes > settings.max_waiting_total_bytes:
+            account = self._intake.greediest(self._holder_of, only_clients)
         elif account.cost_bytes <= settings.max_waiting_bytes:
             return
         node = account.greediest()

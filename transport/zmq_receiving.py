@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from functools import partial
 
 import zmq
@@ -60,8 +59,6 @@ class ReceivingHalf(BufferPart):
     _unproven: list[Connection]
     _max_connections: int
     _max_client_connections: int
-    teammates: Callable[[Principal], Sequence[Principal]] | None = None
-    """Returns the principals that share a client's limit on connections, including itself."""
     _making_room = False
     #: Whether `_finish_closing` is scheduled.
     _finishing = False
@@ -293,11 +290,12 @@ class ReceivingHalf(BufferPart):
         epoch = self._mint.next(self._clock.now_us())
         connection = Connection(routing_id, descriptor, principal, frame.node, epoch, self._clock.monotonic_us())
         connection.key, connection.read_bytes = key, len(part) + FRAMING_BYTES
+        connection.holder = self._holder_of(principal)
         if not self._is_valid(connection):
             objection = REVOKED  # between its handshake and its first frame
         elif len(self._connections) >= self._max_connections:
             objection = FULL
-        elif not is_trusted(principal) and self._team_connections(principal) >= self._max_client_connections:
+        elif connection.is_client and self._connections.count(connection.holder) >= self._max_client_connections:
             objection = TOO_MANY
         else:
             self._handshakes.over(descriptor)
@@ -310,9 +308,6 @@ class ReceivingHalf(BufferPart):
             self._unproven.append(connection)
             self._sweep_later()
         return connection
-
-    def _team_connections(self, principal: Principal) -> int:
-        return sum(map(self._connections.count, self.teammates(principal) if self.teammates else (principal,)))
 
     def _claim(self, connection: Connection) -> str:
         """Attach `connection` to its node's link. Returns the reason for refusal, or empty on success."""

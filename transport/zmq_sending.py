@@ -290,8 +290,8 @@ class SendingHalf(ABC):
         path = link.path
         while path is not None and (frame := link.next_frame(link.name or self.node)) is not None:
             try:
-                if len(frame) >= MIN_TRACKED_BYTES and isinstance(path, Connection) and path.is_client:
-                    self._send_tracked(link, path, frame)
+                if isinstance(path, Connection) and path.is_client:
+                    self._send_counted(link, path, frame)
                 else:
                     self._send_to(path, frame)
             except zmq.Again:
@@ -310,11 +310,18 @@ class SendingHalf(ABC):
                 counters["messages_sent"] += count
                 link.used_us = self._clock.monotonic_us()
 
-    def _send_tracked(self, link: Link, path: Connection, data: bytes) -> None:
+    def _send_counted(self, link: Link, path: Connection, data: bytes) -> None:
+        """Send a frame to a client. Frames are written in order, so a tracked one stands for those before it."""
+        size_bytes = link.untracked_bytes + len(data)
+        if size_bytes < MIN_TRACKED_BYTES:
+            self._send_to(path, data)
+            link.untracked_bytes = size_bytes
+            return
         frame = zmq.Frame(data, track=True, copy=False)
         self._send_to(path, frame)
         assert frame.tracker is not None
-        self._unsent.add(link, frame.tracker, len(data))
+        self._unsent.add(link, frame.tracker, size_bytes)
+        link.untracked_bytes = 0
 
     def _send_to(self, path: Dialled | Connection, frame: bytes | zmq.Frame) -> None:
         if isinstance(path, Dialled):
@@ -359,7 +366,7 @@ class SendingHalf(ABC):
         unread: dict[str, list[Link]] = {}
         for link in sizes_bytes:
             if link.route is not None and link.route.is_client:
-                unread.setdefault(link.account, []).append(link)
+                unread.setdefault(link.route.holder, []).append(link)
         for account, links in unread.items():
             waiting_bytes = sum(sizes_bytes[link] for link in links)
             for link in sorted(links, key=sizes_bytes.__getitem__, reverse=True):

@@ -45,6 +45,7 @@ _EVENT = struct.Struct("=HI")
 _BYTES_RECEIVED = struct.Struct("=128xQ")
 """struct tcp_info of linux/tcp.h, up to tcpi_bytes_received."""
 _READINESS, _READABLE = int(zmq.EVENTS), int(zmq.POLLIN)  # plain integers, because every send uses them
+KERNEL_UNSENT_BYTES = 128 << 10
 NO_WAIT, MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
 
 _LISTEN_FIXES = {
@@ -244,6 +245,10 @@ class Listener:
     def _take_event(self, event: int, descriptor: int) -> None:
         if event == zmq.EVENT_LISTENING:
             self._listening = descriptor
+            if self.port:
+                listening = standard_socket.socket(fileno=descriptor)
+                limit_unsent(listening)
+                listening.detach()
         else:
             self._on_event(event, descriptor)
 
@@ -282,6 +287,12 @@ class Listener:
         for held in list(self._hung_up):
             self._end(held)
         self.socket.close(linger_ms)
+
+
+def limit_unsent(listening: standard_socket.socket) -> None:
+    """Let the kernel keep about `KERNEL_UNSENT_BYTES` for each accepted connection that does not read, and not its
+    whole send buffer of 4 MiB, which none of our limits counts. Data in flight is not limited (ip-sysctl.rst)."""
+    listening.setsockopt(standard_socket.IPPROTO_TCP, standard_socket.TCP_NOTSENT_LOWAT, KERNEL_UNSENT_BYTES)
 
 
 def peer_address(descriptor: int) -> str:

@@ -222,7 +222,6 @@ class Daemon:
             made.cluster_keys = lambda: self._sealing_keys
             self._transport().teams = made
             # A follower has the table too, and must keep room for the connections of its next term.
-            self._transport().teammates = lambda name: registry.replica.machine.state.access.teammates(name)
             self._transport().known_teams["master"] = lambda name: registry.replica.machine.state.access.timed_team(
                 name
             )

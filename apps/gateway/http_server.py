@@ -23,6 +23,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.transport.zmq_sockets import limit_unsent
 
 BACKLOG = 1_024
 """Length of the kernel's accept queue."""
@@ -88,6 +89,7 @@ class HttpServer:
             raise ConfigError(
                 f"http: {host}:{port} cannot be listened on: {error.strerror}; choose another port"
             ) from None
+        limit_unsent(self._listening)
         self._serve(self._listening)
 
     def _serve(self, listening: socket.socket) -> None:

@@ -21,7 +21,7 @@ from mesos_actor.apps.port_sharing.accepted import GATEWAY_SOCKET, opened_direct
 from mesos_actor.apps.port_sharing.relay import shared_counters
 from mesos_actor.runtime.logs import Log
 from mesos_actor.transport.settings import TransportSettings
-from mesos_actor.transport.zmq_sockets import cannot_listen
+from mesos_actor.transport.zmq_sockets import cannot_listen, limit_unsent
 
 TAKEN_S = 1.0
 """How long to retry a port that is in use: a killed master's sharing process needs a moment to release it."""
@@ -180,4 +180,5 @@ def _listening(listen: str, settings: TransportSettings) -> socket.socket:
         (socket.TCP_USER_TIMEOUT, settings.heartbeat_timeout_ms),
     ):
         found.setsockopt(socket.IPPROTO_TCP, option, value)
+    limit_unsent(found)
     return found

@@ -109,8 +109,16 @@ def test_the_greediest_is_the_node_of_which_most_waits() -> None:
     intake.add("carol", parcel("peer:3", 0, 21))
 
     assert account.greediest() == "peer:2"
-    assert intake.greediest() is account
+    assert intake.greediest(str) is account
     assert Counter(found.name for found in intake.turns) == {"bob": 1, "carol": 1}
+
+
+def test_many_small_accounts_of_one_team_are_greedier_than_one_larger_account() -> None:
+    intake, envelopes = Intake(), [Envelope("agent", "a", "", Ping(Term(0)))]
+    for name, size_bytes in (("lab1", 4_000), ("lab2", 5_000), ("ads1", 8_000), ("cluster", 7_000)):
+        intake.add(name, Parcel(Node(f"peer:{name}"), Principal(name), envelopes, size_bytes))
+
+    assert (intake.greediest(str).name, intake.greediest(lambda name: name[:3]).name) == ("ads1", "lab2")
 
 
 def test_a_paused_account_keeps_its_messages_and_gets_no_turn() -> None:
@@ -120,7 +128,7 @@ def test_a_paused_account_keeps_its_messages_and_gets_no_turn() -> None:
         intake.pause(name)
     intake.add("@lab", parcel("peer:a", 1, 1))
     intake.add("@web", parcel("peer:b", 2, 1))
-    assert (list(intake.turns), intake.messages, intake.greediest_client().name) == ([], 3, "@lab")
+    assert (list(intake.turns), intake.messages, intake.greediest(str, only_clients=True).name) == ([], 3, "@lab")
 
     assert intake.drop("@web", Node("peer:b")) == 1
     for name in ("@lab", "@web"):

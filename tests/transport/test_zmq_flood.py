@@ -11,11 +11,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Principal, TaskId, Term, address
+from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, TaskId, Term, address
 from mesos_actor.protocol.messages.access import PauseTeam
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Reconcile, Refused, Teardown
-from mesos_actor.transport import zmq_intake
+from mesos_actor.transport import unsent_frames, zmq_intake
 from mesos_actor.transport.codec import FRAME_TARGET_MESSAGES, MAX_FRAME_MESSAGES, Batch, encode_header
 from mesos_actor.transport.intake import MESSAGE_COST_BYTES
 from mesos_actor.transport.security import CLUSTER, Keys, create_client_key, load_keys
@@ -162,13 +162,21 @@ def test_a_gateway_is_told_of_its_clients_pause_and_is_not_paused(world: ZmqWorl
     assert [(one.actor, one.message) for one in gateway.delivered[:-1]] == [("http", PauseTeam("@lab", MAX_PAUSE_US))]
 
 
-def test_the_keys_of_a_team_share_the_limit_on_connections(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
-    master, second = world.listening(keys, settings=replace(QUICK, max_client_connections=1)), world.end(bob)
-    master.transport.teammates = lambda principal: (principal, CLUSTER)
-    connected(world, world.end(keys), master)
-    second.send(address(master.node, "master"), Ping(Term(0)))
+def executors_of_one_team(world: ZmqWorld, agent: ZmqEnd, count: int, settings: TransportSettings) -> list[ZmqEnd]:
+    agent.transport.known_teams = {"agent": lambda principal: "@lab" if principal.startswith("executor:") else ""}
+    return [
+        world.end(agent.transport.authorize_executor(ContainerId(f"c{n}")), settings=settings) for n in range(count)
+    ]
 
-    world.run_until(lambda: master.transport.counters["refused.too-many-connections"] == 1)
+
+def test_the_executors_of_a_team_share_the_limit_on_connections(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
+    agent = world.listening(keys, settings=replace(QUICK, max_client_connections=1))
+    first, second = executors_of_one_team(world, agent, 2, QUICK)
+    connected(world, first, agent)
+    second.send(address(agent.node, "agent"), Ping(Term(0)))
+
+    world.run_until(lambda: agent.transport.counters["refused.too-many-connections"] == 1)
+    connected(world, world.end(bob), agent)
 
 
 def test_a_paused_teams_long_frames_are_not_decoded_even_on_a_new_connection(
@@ -183,7 +191,7 @@ def test_a_paused_teams_long_frames_are_not_decoded_even_on_a_new_connection(
     )
     world.run_until(lambda: master.transport.waiting_messages == 1)
 
-    assert type(master.transport._intake.greediest().nodes[flooder.node][0].take(1)[0]) is msgspec.Raw
+    assert type(master.transport._intake.greediest(str).nodes[flooder.node][0].take(1)[0]) is msgspec.Raw
 
 
 def test_long_unreadable_frames_are_read_one_at_a_time(
@@ -366,3 +374,25 @@ def test_messages_for_urgent_ports_pass_the_queue_unless_a_stranger_sends_them(
     world.run_until(lambda: bool(master.delivered))
 
     assert master.messages == [Ping(Term(3))]
+
+
+@pytest.mark.parametrize("size_bytes", [10_000, 100_000])
+def test_a_teams_executors_that_read_nothing_share_one_limit_which_the_kernel_does_not_raise(
+    world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch, size_bytes: int
+) -> None:
+    """Each is sent less than the limit, and less than a socket's send buffer can grow to."""
+    monkeypatch.setattr(unsent_frames, "COUNT_EVERY_BYTES", 1 << 16)
+    settings = replace(QUICK, heartbeat_interval_ms=0, max_unsent_bytes=2_000_000)
+    agent = world.listening(keys, settings=settings)
+    for executor in executors_of_one_team(world, agent, 8, replace(settings, high_water_frames=2)):
+        connected(world, executor, agent)
+        dialled = next(iter(executor.transport._dialled.values())).dialled
+        assert dialled is not None
+        world.loop.remove_reader(dialled._descriptor)
+    message = FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), bytes(size_bytes))
+    for _ in range(1_500_000 // size_bytes):
+        for found in agent.delivered:
+            agent.send(found.sender, message)
+        world.loop.run_until_complete(asyncio.sleep(0.001))
+
+    assert agent.transport.counters["cut_off"] > 0

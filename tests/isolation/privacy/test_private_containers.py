@@ -8,6 +8,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -83,11 +84,14 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
     with tempfile.TemporaryDirectory(dir="/tmp") as top:  # other users cannot enter pytest's directories
         Path(top).chmod(0o711)
         monkeypatch.setattr(own_view, "_program", lambda: (top,))  # else a task's own /tmp would hide everything
-        made = Bench(Path(top))
+        earlier, made = set(threading.enumerate()), Bench(Path(top))
         yield made
         launcher = made.inner.launcher_pid
         made.do(made.port.close)
         made.loop.close()
+        for thread in set(threading.enumerate()) - earlier:
+            if not thread.daemon:  # `close` does not wait for a running cleanup, which writes in the directory
+                thread.join()
         if launcher:
             os.kill(launcher, signal.SIGKILL)
         shutil.rmtree((made.work_dir / "secrets").resolve(), ignore_errors=True)

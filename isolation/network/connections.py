@@ -11,15 +11,15 @@ import ipaddress
 import socket
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import methodcaller
 
 from mesos_actor.isolation.network.commands import Connection, NetworkHost
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import GATEWAY, Endpoint
+from mesos_actor.isolation.network.rules import port_owners
 from mesos_actor.isolation.network.watch import Action
 from mesos_actor.isolation.pipeline.isolator import Limitation
-from mesos_actor.protocol.validation.network import MAX_PORT
 
 FULL_SHARE, TEAM_SHARE = 3 / 4, 1 / 8
 """Above the first share of the table, the team with most entries loses containers, if it has more than the second."""
@@ -96,7 +96,7 @@ class Census:
     def stale(self, endpoints: Sequence[Endpoint], is_local: Callable[[str], bool]) -> Counter[Filter]:
         """The filters of entries that belong to no endpoint or miss a port's owner, each with their number."""
         live = {one.address for one in endpoints}
-        owners = {protocol: dict(_owners(endpoints, protocol)) for protocol in ("udp", "tcp")}
+        owners = {protocol: port_owners(endpoints, protocol) for protocol in ("udp", "tcp")}
         stale = Counter[Filter]()
         for option, counts in (("--orig-src", self._opened), ("--reply-src", self._accepted)):
             stale.update({(option, address): count for address, count in counts.items() if address not in live})
@@ -122,13 +122,3 @@ class Census:
                     chosen.add(address)
                     count -= opened
         return [one for one in endpoints if one.address in chosen]
-
-
-def _owners(endpoints: Iterable[Endpoint], protocol: str) -> Iterator[tuple[int, str]]:
-    """Each published port with an address that has it; its owner comes last."""
-    for one in sorted(endpoints, key=lambda one: one.made_ns):
-        address = one.address
-        yield from ((mapping.host_port, address) for mapping in one.ports if mapping.protocol == protocol)
-        yield from (
-            (port, address) for first, last in one.port_ranges for port in range(first, min(last, MAX_PORT) + 1)
-        )

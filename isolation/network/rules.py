@@ -168,6 +168,15 @@ def _forwarded(owned: Iterable[_OwnedPorts]) -> tuple[list[str], list[str]]:
     return [f"{key} : {target}" for key, target in published.items()], elements
 
 
+def port_owners(endpoints: Iterable[Endpoint], protocol: str) -> dict[int, str]:
+    """Each port that the rules forward for `protocol`, with the address that it leads to."""
+    owners: dict[int, str] = {}
+    for one, mappings, port_ranges in _owned_ports(endpoints):
+        own = (*_host_ports(mapping for mapping in mappings if mapping.protocol == protocol), *port_ranges)
+        owners |= dict.fromkeys((port for first, last in own for port in range(first, last + 1)), one.address)
+    return owners
+
+
 def _owned_ports(endpoints: Iterable[Endpoint]) -> Iterator[_OwnedPorts]:
     """Yield each endpoint with the ports that lead to it. A port that several have belongs to the newest."""
     taken = bytearray(MAX_PORT + 1)  # a list of ranges would be scanned for each endpoint

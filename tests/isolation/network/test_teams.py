@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint, Plan
-from mesos_actor.isolation.network.rules import SOURCE_PORTS, rules, source_ports
+from mesos_actor.isolation.network.rules import SOURCE_PORTS, port_owners, rules, source_ports
 from mesos_actor.isolation.network.watch import NetworkWatch
 from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
 from mesos_actor.protocol.ids import ContainerId
@@ -129,7 +129,7 @@ def test_a_port_leads_to_its_newest_owner(owners: list[tuple[set[int], bool]]) -
             assert port not in found, "nftables refuses ranges that overlap"
             found[port] = address
     found |= {int(words[2]): words[4] for words in map(str.split, elements(table, "published"))}
-    assert found == expected
+    assert found == expected == port_owners(endpoints, "tcp")
 
 
 def test_many_separate_ports_do_not_slow_every_launch() -> None:

@@ -16,6 +16,7 @@ Fields, all optional, built by plan.fields_of:
     directories      directories to create in the container's own root if missing
     read_only        true: / is read-only
     proc, sys, dev   true: fresh /proc, /sys (read-only), minimal /dev
+    own_sys          true: without a root, a fresh /sys (read-only) that keeps the host's /sys/fs
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
     shm_bytes        size of /dev/shm
     max_terminals    limit on the pseudo-terminals in its own /dev/pts, which it then gets also without dev
@@ -58,7 +59,7 @@ KNOWN = frozenset(
         *("namespaces", "joined", "uid_map", "gid_map", "hostname", "loopback"),
         *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "shm_bytes", "tmp_bytes", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
-        *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
+        *("hidden", "kept", "own_memory", "own_temporary", "own_sys", "hidepid", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal", "max_terminals"),
     )
 )

@@ -125,6 +125,8 @@ def furnish(fields: dict[str, Any], taken: Taken) -> None:
             inside.attach(linux_calls.new_mount("proc", options, _DATA), "/proc")
     if fields.get("sys"):
         _sys(inside, namespaces, fields.get("joined", {}))
+    elif fields.get("own_sys"):
+        _own_sys(inside)
     if fields.get("dev"):
         _dev(inside, fields, in_user_namespace="user" in namespaces)
     elif "max_terminals" in fields:
@@ -227,6 +229,15 @@ def _sys(inside: Inside, namespaces: Sequence[str], joined: dict[str, str]) -> N
     if "cgroup" in namespaces:
         with _step("mount /sys/fs/cgroup"):
             inside.attach(linux_calls.new_mount("cgroup2", {}, _DATA | MOUNT_ATTR_RDONLY), "/sys/fs/cgroup")
+
+
+def _own_sys(inside: Inside) -> None:
+    """Replace the host's /sys, which shows the links of the host's network, but keep the cgroups in /sys/fs."""
+    with _step("mount a private /sys"):
+        kept = linux_calls.clone_mount(source := inside.open("/sys/fs"))
+        os.close(source)
+        inside.attach(linux_calls.new_mount("sysfs", {}, _DATA | MOUNT_ATTR_RDONLY), "/sys")
+        inside.attach(kept, "/sys/fs")
 
 
 def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> None:

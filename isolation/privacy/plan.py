@@ -74,6 +74,8 @@ def with_privacy(
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
     if launch.is_of_a_team and not launch.is_only_team and "mount" in confine.get("namespaces", ()):
         confine["max_terminals"] = min(max(1, launch.resources.mem_bytes() // MEM_PER_TERMINAL_BYTES), MAX_TERMINALS)
+    if launch.avoids_loopback and not launch.command.image and _may_mount():
+        confine["own_sys"] = True  # the host's counts the traffic of each container of the bridge network
     if launch.has_rivals and can_fix_projects():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
         confine["seccomp"] = seccomp.with_team_rules(confine.get("seccomp", b""), os.uname().machine)

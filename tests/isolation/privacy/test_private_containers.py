@@ -312,6 +312,18 @@ def test_a_teams_task_gains_no_privileges_and_sets_no_file_attributes(
     assert ExecContexts(bench.work_dir).read(launch.container_id).confine["seccomp"]  # for sessions and checks
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts /sys")
+def test_a_teams_task_off_the_hosts_network_sees_only_its_own_links(bench: Bench) -> None:
+    argv = ("ls", "/sys/class/net", "/sys/devices/virtual/net", "/sys/fs/cgroup")
+    command = Command(argv, user="nobody", container=ContainerSpec(network="none"))
+    launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), private=True, team_name="lab")
+    bench.send(launch)
+
+    links, virtual, cgroups = (set(part.split()[1:]) for part in bench.output(launch.container_id).split("\n\n"))
+    assert links == virtual and "lo" in links and "eth0" not in links
+    assert cgroups == {one.name for one in Path("/sys/fs/cgroup").iterdir()}
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root sets project quotas")
 def test_the_only_teams_task_keeps_privileges_file_attributes_and_the_hosts_terminals(bench: Bench) -> None:
     command = Command(("true",), user="nobody")

@@ -21,7 +21,7 @@ from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
 from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL, TRUSTED, may_act_for
-from mesos_actor.protocol.validation.network import BRIDGE
+from mesos_actor.protocol.validation.network import BRIDGE, SEGMENTS
 from mesos_actor.protocol.validation.team_limits import among_teams_error, team_limits_error
 
 RIGHTS = {
@@ -82,6 +82,7 @@ class Access:
                 rules.setdefault(name, []).append(rule)
         self._grants = {name: Grant(*(_union(own, field) for field in Grant._fields)) for name, own in rules.items()}
         self._networks = {name: next((one.network for one in own if one.network), "") for name, own in rules.items()}
+        self._segments = {name: next((one.segment for one in own if one.segment), "") for name, own in rules.items()}
         tops = {name: [role.partition("/")[0] for role in grant.roles] for name, grant in self._grants.items()}
         firsts = ((name, next((role for role in own if role != DEFAULT_ROLE), "")) for name, own in tops.items())
         self._teams = {name: GROUP_PREFIX + role for name, role in firsts if role and name not in TRUSTED}
@@ -164,6 +165,10 @@ class Access:
     def is_kept_off_host_network(self, principal: str) -> bool:
         """Whether the principal's tasks get the network `bridge` where they ask for the host's."""
         return self._networks.get(principal) == BRIDGE
+
+    def segment_of(self, principal: str) -> int:
+        """The network segment of the principal's tasks; 0 if their published ports are open to all teams."""
+        return SEGMENTS.get(self._segments.get(principal, ""), 0)
 
     def owned_by(self, owner: Principal, info: FrameworkInfo) -> FrameworkInfo:
         """The info of a new framework of `owner`, with the owner's default user unless it names one."""

@@ -115,7 +115,8 @@ def with_access(
     if access.enforced:
         if access.is_kept_off_host_network(owner):
             launch = _off_host_network(launch)
-        return replace(launch, private=True, is_only_team=not access.has_rivals, secrets=named)
+        segment = access.segment_of(owner)
+        return replace(launch, private=True, is_only_team=not access.has_rivals, secrets=named, segment=segment)
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
 
 

@@ -61,6 +61,7 @@ UNENFORCED = {
 }
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""
 ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
+WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
 MAX_NAMES = 10
 """Hosts or principals that one warning names; the others are counted."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
@@ -102,6 +103,9 @@ def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
     access = Access(table)
     if on_host := sorted(name for name in access.first_roles if not access.is_kept_off_host_network(name)):
         note(f"warning: {_some(on_host, 'access show')}: {ON_HOST_NETWORK}")
+    decided = {name for rule in table.rules if rule.segment for name in (rule.name, *rule.members)}
+    if undecided := sorted(access.first_roles.keys() - decided - set(on_host)):
+        note(f"warning: {_some(undecided, 'access show')}: {WITHOUT_SEGMENT}")
     hosts: dict[str, list[str]] = {}
     for row in query(*cluster, "agents", {}):
         for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
@@ -161,6 +165,10 @@ def set_rule(
         str | None,
         typer.Option(metavar="host|bridge", help="bridge: tasks get their team's network in place of the host's."),
     ] = None,
+    segment: Annotated[
+        str | None,
+        typer.Option(metavar="1-15|open", help="Close the tasks' published ports to containers of other segments."),
+    ] = None,
     dry_run: DryRun = False,
     masters: Masters = "",
     key_dir: KeyDir = "",
@@ -175,7 +183,8 @@ def set_rule(
     given = {"members": members, "users": users, "roles": roles, "rights": rights}
     fields = {field: tuple(text.replace(",", " ").split()) for field, text in given.items() if text is not None}
     rule = next((rule for rule in table.rules if rule.name == name), AccessRule(name))
-    rule = msgspec.structs.replace(rule, **fields, network=rule.network if network is None else network)
+    words = {field: text for field, text in (("network", network), ("segment", segment)) if text is not None}
+    rule = msgspec.structs.replace(rule, **fields, **words)
     _change(cluster, table, ChangeAccess(new_id(), (rule,)), dry_run)
 
 

@@ -77,6 +77,8 @@ class Census:
         first, last = network[GATEWAY].packed, network.broadcast_address.packed
         self._is_container: Callable[[str], bool] = lambda address: first < socket.inet_aton(address) < last
         self._opened, self._accepted = Counter[str](), Counter[str]()
+        #: Those of the accepted that no container of this host has opened.
+        self._from_outside = Counter[str]()
         #: (protocol, port, the address that answers, whether it was translated) of entries that may concern a port
         self._of_ports = Counter[tuple[str, int, str, bool]]()
         for one in connections:
@@ -86,6 +88,7 @@ class Census:
                 self._opened[one.source] += 1
             if is_accepted := self._is_container(one.reply_source):
                 self._accepted[one.reply_source] += 1
+                self._from_outside[one.reply_source] += not is_opened
             # A container's own entries are left out unless they lead to a container: a team chooses their number.
             is_translated = one.reply_source != one.destination
             if one.udp_port and (is_accepted or not is_opened):
@@ -110,15 +113,18 @@ class Census:
         return stale
 
     def culprits(self, endpoints: Sequence[Endpoint], allowed: int) -> list[Endpoint]:
-        """The largest containers of the team that has opened most connections, until it has at most `allowed`."""
+        """The largest containers of the team with most connections, until it has at most `allowed`. Connections from
+        other hosts count only for a container in a segment: any team could open those of the others."""
+        closed = {one.address for one in endpoints if one.segment}
+        counts = self._opened + Counter({address: self._from_outside[address] for address in closed})
         team_of = {one.address: one.team_number for one in endpoints if one.is_routed}
         teams = Counter[int]()
         for address, team in team_of.items():
-            teams[team] += self._opened[address]
+            teams[team] += counts[address]
         chosen: set[str] = set()
         for team, count in teams.most_common(1):
-            for address, opened in self._opened.most_common():
+            for address, own in counts.most_common():
                 if count > allowed and team_of.get(address) == team:
                     chosen.add(address)
-                    count -= opened
+                    count -= own
         return [one for one in endpoints if one.address in chosen]

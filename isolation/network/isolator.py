@@ -216,6 +216,7 @@ class NetworkIsolator(BaseIsolator):
             has_all_ports=launch.replaces_host_network,
             port_ranges=launch.resources.ranges("ports") if launch.replaces_host_network else (),
             made_ns=self._later_ns(),
+            segment=launch.segment,
         )
         self._records.write(endpoint.container_id, endpoint)
         self._endpoints[launch.container_id] = endpoint

@@ -62,6 +62,8 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """`LaunchContainer.replaces_host_network`: `port_ranges` follows its `ports` resources."""
     port_ranges: Ranges = ()
     """Ports of the host that lead to the same ports of the container, for TCP and UDP."""
+    segment: int = 0
+    """`LaunchContainer.segment`; applies only if it is routed."""
 
     @property
     def is_routed(self) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator
 from mesos_actor.isolation.network.plan import Endpoint, Plan
 from mesos_actor.protocol.messages.values import PortMapping
 from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.validation.network import MAX_PORT
+from mesos_actor.protocol.validation.network import MAX_PORT, MAX_SEGMENT
 
 NEW_CONNECTIONS_PER_S, NEW_CONNECTIONS_BURST = 5_000, 1_000
 """For one team on one host. The host tracks a closed connection for two minutes, in a table that all teams share."""
@@ -22,6 +22,10 @@ SOURCE_PORTS = (32_768, 60_999)
 one of them, because a client's packet to it would pass for the reply to a team's connection to that client."""
 MIN_SOURCE_PARTS = 4
 """SOURCE_PORTS is divided into at least this many parts, so that a new team finds an unused one."""
+MARKS = tuple(number << 2 | 0b11 for number in range(MAX_SEGMENT + 1))
+"""Each segment's DSCP. RFC 2474 leaves these values to local use, so clients outside the cluster do not send them."""
+_ONLY_OPENING = "\n    ct direction reply return\n    tcp flags & (syn | ack) != syn return"
+"""The start of a chain that is only for a client's datagrams and a connection's first packet."""
 _UNMARKED = re.compile(b"\0+")
 
 _OwnedPorts = tuple[Endpoint, list[PortMapping], list[ranges.Range]]
@@ -44,6 +48,9 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     A tracked connection can outlive its container, and the address may then be another team's. So teams are compared
     for every packet. It can also outlive a port's owner and keep its translation, until connections.py deletes it. So a
     datagram or a connection's first packet reaches a team only through a port that the team has now.
+
+    Those packets of a routed container also get its segment's mark, which it cannot forge. So any host can refuse them
+    for another segment, and need not know the cluster's hosts or their tasks.
     """
     ours, bridge = f'"{plan.prefix}*"', f'"{plan.bridge}"'
     published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
@@ -65,7 +72,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
-  }}{sets}{_owners(owned)}
+  }}{sets}{_owners(owned)}{_segments(endpoints)}
   chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname {ours} ip daddr 127.0.0.0/8 drop
@@ -95,6 +102,8 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   chain forward {{
     type filter hook forward priority 0; policy accept;
     iifname {bridge} ip saddr != {plan.subnet} drop
+    iifname @routed jump marks
+    ct status dnat jump segments
     ct status dnat jump owners
     ct status dnat accept{within}
     iifname @routed ip daddr {plan.subnet} drop
@@ -126,7 +135,7 @@ def _team_lines(plan: Plan, endpoints: Iterable[Endpoint]) -> tuple[str, str, st
         name = f"team{number}"
         first, last = source_ports(number, max(teams))
         rate = f"{NEW_CONNECTIONS_PER_S}/second burst {NEW_CONNECTIONS_BURST} packets"
-        sets += f"\n  set {name} {{\n    type ipv4_addr{_elements(addresses)}\n  }}"
+        sets += _address_set(name, addresses)
         limits += f"\n    iifname @routed ip saddr @{name} limit rate over {rate} drop"
         within += f"\n    iifname @routed ip saddr @{name} ip daddr @{name} accept"
         sources += f"\n    ip saddr @{name} meta l4proto {{ tcp, udp }} masquerade to :{first}-{last}"
@@ -146,8 +155,30 @@ def _owners(owned: Iterable[_OwnedPorts]) -> str:
         owners += (
             f"\n    ip daddr @team{number} meta l4proto {{ tcp, udp }} ct original proto-dst != @ports{number} drop"
         )
-    later_packets = "ct direction reply return\n    tcp flags & (syn | ack) != syn return"
-    return f"{sets}\n  chain owners {{\n    {later_packets}{owners}\n  }}"
+    return sets + _chain("owners", owners)
+
+
+def _segments(endpoints: Iterable[Endpoint]) -> str:
+    """The addresses of each segment, the chain that marks what they send, and the one that drops other segments'."""
+    segments: dict[int, dict[str, None]] = {}
+    for one in endpoints:
+        if one.is_routed and one.segment:
+            segments.setdefault(one.segment, {})[one.address] = None
+    sets, marks, drops = "", f"\n    ip dscp set {MARKS[0]}", ""
+    for number, addresses in sorted(segments.items()):
+        others = ", ".join(str(mark) for mark in MARKS if mark != MARKS[number])
+        sets += _address_set(f"segment{number}", addresses)
+        marks += f"\n    ip saddr @segment{number} ip dscp set {MARKS[number]}"
+        drops += f"\n    ip daddr @segment{number} ip dscp {{ {others} }} drop"
+    return sets + _chain("marks", marks) + _chain("segments", drops)
+
+
+def _chain(name: str, lines: str) -> str:
+    return f"\n  chain {name} {{{_ONLY_OPENING}{lines}\n  }}"
+
+
+def _address_set(name: str, addresses: Iterable[str]) -> str:
+    return f"\n  set {name} {{\n    type ipv4_addr{_elements(addresses)}\n  }}"
 
 
 def source_ports(team_number: int, highest: int) -> ranges.Range:

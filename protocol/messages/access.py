@@ -22,6 +22,9 @@ class AccessRule(Value, frozen=True):
     """Keys of `RIGHTS` in protocol/access.py."""
     network: Id[str] = ""
     """The network of tasks that ask for the host's: `host` or `bridge`. The first rule that names one decides."""
+    segment: Id[str] = ""
+    """`1` to `15`: other segments' containers cannot reach its tasks' published ports. `open`: they can. The first rule
+    that names one decides."""
 
 
 class AccessTable(Value, frozen=True):

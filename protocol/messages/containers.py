@@ -58,6 +58,8 @@ class LaunchContainer(Message, frozen=True):
     """Containers that are being killed to make room for it. With cgroups, it starts after their end."""
     has_default_disk: bool = False
     """Set among several teams if the `disk` in `resources` was not requested, and is only a limit."""
+    segment: int = 0
+    """Among several teams, only containers with this number reach its published ports; 0: all do."""
 
     @property
     def has_rivals(self) -> bool:

@@ -13,7 +13,7 @@ from mesos_actor.protocol.ids import role_error
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.validation.network import BRIDGE
+from mesos_actor.protocol.validation.network import BRIDGE, MAX_SEGMENT, SEGMENTS
 
 MAX_TABLE_BYTES = 128 << 10
 """The encoded size of the table, which every agent receives and stores."""
@@ -42,6 +42,8 @@ def check_rule(rule: AccessRule) -> None:
             raise InvalidInput(f"rights: {right!r} is not one of {', '.join(RIGHTS)}")
     if rule.network not in ("", "host", BRIDGE):
         raise InvalidInput(f"network: {rule.network!r} is not one of host, {BRIDGE}")
+    if rule.segment not in SEGMENTS:
+        raise InvalidInput(f"segment: {rule.segment!r} is not valid; give a number from 1 to {MAX_SEGMENT}, or open")
 
 
 def changed_table(

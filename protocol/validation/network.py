@@ -12,6 +12,10 @@ from mesos_actor.protocol.messages.values import ContainerSpec, PortMapping
 from mesos_actor.protocol.resources.bundle import Resources
 
 BRIDGE = "bridge"
+MAX_SEGMENT = 15
+"""IP has 16 code points for local use (RFC 2474, pool 2), and containers without a segment need one too."""
+SEGMENTS = {"": 0, "open": 0} | {str(number): number for number in range(1, MAX_SEGMENT + 1)}
+"""`AccessRule.segment` -> `LaunchContainer.segment`."""
 NETWORKS = ("host", BRIDGE, "own", "none")
 PROTOCOLS = ("tcp", "udp")
 MAX_PORTS = 100

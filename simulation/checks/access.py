@@ -123,6 +123,8 @@ class TasksRunAsGranted(KnowsTheRules):
         is_on_host = launch.command.is_on_host_network
         if is_on_host and all(_has_only_bridge(table, owner) for table in self.tables[since:]):
             self.fail(f"a task of {owner!r} runs on the host's network")
+        if launch.private and all(launch.segment not in _segments(table, owner) for table in self.tables[since:]):
+            self.fail(f"a task of {owner!r} runs in the segment {launch.segment}")
         team = launch.team_name
         teams = {role.partition("/")[0] for rule in self.rules(owner, since) for role in rule.roles} - {"*"}
         is_own = team == f"principal {owner}" or team in teams
@@ -134,6 +136,11 @@ class TasksRunAsGranted(KnowsTheRules):
 
 def _has_only_bridge(table: AccessTable, principal: str) -> bool:
     return {rule.network for rule in table.rules if principal in (rule.name, *rule.members)} - {""} == {"bridge"}
+
+
+def _segments(table: AccessTable, principal: str) -> set[int]:
+    named = {rule.segment for rule in table.rules if principal in (rule.name, *rule.members)} - {""}
+    return {0 if segment == "open" else int(segment) for segment in named} or {0}
 
 
 def _top_roles(table: AccessTable) -> set[str]:

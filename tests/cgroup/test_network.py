@@ -23,6 +23,7 @@ from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint
+from mesos_actor.isolation.network.rules import MARKS
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
@@ -335,3 +336,29 @@ def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench,
         client.sendto(b"after", (HOST, 31_000))
         lab.sendto(b"lab", (isolator.endpoints()[-2].address, 31_000))
         assert former.recv(99) == b"lab"
+
+
+def test_a_segments_published_ports_are_closed_to_other_segments(bench: NetworkBench, tmp_path: Path) -> None:
+    """`outside` reads the mark of what leaves this host, and sends with it as another host's container would."""
+    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/24")
+    isolator.start(Log())
+    with ExitStack() as stack:
+        for name, segment, ports in (("ads", 1, "31007-31007"), ("lab", 15, ""), ("db", 0, "31008-31008")):
+            stack.callback(isolator.cleanup, ContainerId(name))
+            isolator.prepare(replace(of_team(name, name, ports), segment=segment), "")
+        places = {"ma0123abcd-2": 31_007, "ma0123abcd-3": 0, "ma0123abcd-4": 31_008, "outside": 9_000}
+        ads, lab, db, outside = (stack.enter_context(socket_at(*place)) for place in places.items())
+        reader = stack.enter_context(socket_at("outside", 9_001))
+        reader.setsockopt(socket.SOL_IP, socket.IP_RECVTOS, 1)
+        for client, name in ((lab, b"lab"), (db, b"db"), (ads, b"ads")):
+            client.setsockopt(socket.SOL_IP, socket.IP_TOS, MARKS[1] << 2)  # forged, except for ads
+            client.sendto(name, (OUTSIDE, 9_001))
+            ((_, _, mark),) = reader.recvmsg(99, 99)[1]
+            outside.setsockopt(socket.SOL_IP, socket.IP_TOS, mark[0])
+            for sender in (client, outside):
+                for port in (31_007, 31_008):
+                    sender.sendto(name, (HOST, port))
+                assert db.recv(99) == name
+        outside.setsockopt(socket.SOL_IP, socket.IP_TOS, 0)
+        outside.sendto(b"outside", (HOST, 31_007))
+        assert [ads.recv(99) for _ in range(3)] == [b"ads", b"ads", b"outside"]

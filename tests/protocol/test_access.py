@@ -227,6 +227,14 @@ def test_a_team_is_a_top_level_role(principal: str, role: str, team: str) -> Non
     assert Access().team_of(principal, role) == ""
 
 
+def test_a_principal_can_be_opened_although_its_group_has_a_segment() -> None:
+    rules = replace(rule("@ads", members="alice db"), segment="15"), replace(rule("db"), segment="open"), rule("alice")
+    access = Access(changed_table(AccessTable(), rules, (), True))
+    assert list(map(access.segment_of, ("alice", "db", "eve"))) == [15, 0, 0]
+    with pytest.raises(InvalidInput, match="segment: '16' is not valid; give a number from 1 to 15, or open"):
+        changed_table(AccessTable(), [replace(rule("bob"), segment="16")], (), True)
+
+
 def test_the_first_rule_that_names_a_network_decides() -> None:
     rules = (
         replace(rule("@all", members="alice bob carl"), network="bridge"),

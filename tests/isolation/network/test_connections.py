@@ -124,6 +124,19 @@ def test_a_full_table_costs_the_team_that_has_most(
     assert host.sweep() == terminated
 
 
+@pytest.mark.parametrize(
+    ("segment", "source", "terminated"), [(1, REMOTE, ["lab"]), (0, REMOTE, []), (1, "172.30.0.3", ["mate"])]
+)
+def test_connections_from_other_hosts_count_for_a_container_that_other_teams_cannot_reach(
+    tmp_path: Path, segment: int, source: str, terminated: list[str]
+) -> None:
+    host = Tracking(tmp_path / "host")
+    for name in ("lab", "mate"):
+        host.isolator.prepare(replace(of_team(name, "lab"), segment=segment), "")
+    host.entries = [Connection(source, HOST, "172.30.0.2")] * 800
+    assert host.sweep() == terminated
+
+
 def test_the_output_of_conntrack_is_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     lines = """\
 tcp      6 431999 ESTABLISHED src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 src=1.0.0.3 dst=1.0.0.1 sport=6 dport=5 [ASSURED]

@@ -57,7 +57,7 @@ from tests.simulation.workloads import One, Worker, worker
 
 RULES = (
     rule("@ads", members="alice bob", users="ads", roles="ads"),
-    replace(rule("@web", members="wendy", users="web", roles="web"), network="bridge"),
+    replace(rule("@web", members="wendy", users="web", roles="web"), network="bridge", segment="2"),
     rule("intruder", users="lab", roles="lab"),
     rule("olga", rights="view kill hosts audit"),
 )
@@ -146,6 +146,7 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Access, "may_run_as", lambda *_: True, "tasks-run-as-granted: .* as"),
         (Access, "may_use_role", lambda *_: True, "tasks-run-as-granted: .* role"),
         (Access, "is_kept_off_host_network", lambda *_: False, "tasks-run-as-granted: .* host's network"),
+        (Access, "segment_of", lambda *_: 0, "tasks-run-as-granted: .* segment 0"),
         (Viewer, "sees", lambda *_: True, "teams-see-only-their-own"),
         (client_requests, "may_see", lambda *_: True, "teams-see-only-their-own"),
         (Access, "team_of", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),

@@ -31,7 +31,7 @@ from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.port_filter import PortsIsolator
 from mesos_actor.isolation.network.watch import NetworkWatch
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
-from mesos_actor.isolation.pipeline.isolator import Isolator
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.pipeline.predecessors import PredecessorsIsolator
@@ -82,7 +82,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         LockHoldersIsolator(lambda one: tree.of(one).directory),
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
-    joined = None
+    network = None
     if os.geteuid() == 0:
         isolators.append(DevicesIsolator(lambda one: tree.of(one).directory, work_dir / "gpus", gpus=discover()))
         isolators.append(PortsIsolator(lambda one: tree.of(one).directory))
@@ -92,14 +92,14 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
             NetworkWatch(network.restore_rules, "network_not_restored"),
             NetworkWatch(ConnectionSweeper(network, NetworkHost()).sweep, "connections_not_swept"),
         )
-        joined = network.joined
     root = RootIsolator(
         config.work_dir,
         config.volume_roots,
         confine_all=config.confine_all,
         images_max_bytes=settings.images_max_bytes,
         team_images_max_bytes=settings.team_images_max_bytes or _default_team_images_bytes(work_dir, settings),
-        joined=joined,
+        joined=network.joined if network else None,
+        outlet=(network or BaseIsolator()).outlet,
         hidden=config.sources.hidden,
         container_subnet=config.container_subnet,
     )

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -41,6 +42,7 @@ from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer, is_in, 
 from mesos_actor.isolation.images.store import MAX_IMAGE_BYTES, ImageStore
 from mesos_actor.isolation.images.unpack import Unpacked
 from mesos_actor.isolation.network.isolator import RESOLVER, Joined
+from mesos_actor.isolation.outlet import Outlet, connecting_from
 from mesos_actor.isolation.pipeline.command import CommandError, as_host_user, directory_of, host_identity, owner_of
 from mesos_actor.isolation.pipeline.fetch import AnyReader, Hidden, PrivateReader
 from mesos_actor.isolation.pipeline.group_volumes import source_of
@@ -69,7 +71,7 @@ class RootIsolator(BaseIsolator):
     """Confines containers. Volumes must be under one of the host directories `volume_roots`. `confine_all` also
     confines commands without a ContainerSpec. `joined` returns a bridged container's network, and is None if the agent
     has no bridge. `user_id` defaults to the agent's. A private launch cannot load an image from `hidden`, and
-    one of several teams cannot pull from `container_subnet`."""
+    one of several teams cannot pull from `container_subnet`. `outlet` is `NetworkIsolator.outlet`."""
 
     name = "root"
     makes_containers = True
@@ -87,6 +89,7 @@ class RootIsolator(BaseIsolator):
         joined: Callable[[ContainerId], Joined | None] | None = None,
         hidden: tuple[Hidden, ...] = (),
         container_subnet: str = DEFAULT_SUBNET,
+        outlet: Callable[[LaunchContainer], AbstractContextManager[Outlet | None]] = lambda _: nullcontext(),
     ) -> None:
         self._roots = roots_of(directory)
         # A single larger image would evict all others and still exceed the limit.
@@ -102,6 +105,7 @@ class RootIsolator(BaseIsolator):
         self._subnet = container_subnet
         self._rootless = (os.geteuid() if user_id is None else user_id) != 0
         self._joined = joined
+        self._outlet = outlet
         self._hidden = hidden
         self._watch: IsolatorContext | None = None
 
@@ -149,14 +153,19 @@ class RootIsolator(BaseIsolator):
             return PrivateReader(user, self._hidden)
         return user
 
+    @contextmanager
+    def _registries_of(self, launch: LaunchContainer) -> Iterator[RegistryOptions]:
+        """The options that keep the launch's pull away from what its team cannot reach."""
+        with self._outlet(launch) as outlet, connecting_from(outlet) if outlet else nullcontext() as connect:
+            closed_subnet = self._subnet if launch.has_rivals else ""
+            yield msgspec.structs.replace(
+                self._registries, closed_subnet=closed_subnet, avoids_loopback=launch.avoids_loopback, connect=connect
+            )
+
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
         store = self._caches.of(launch.team_name, is_limited=launch.has_rivals)
-        registries = self._registries
-        if launch.has_rivals:
-            registries = msgspec.structs.replace(
-                registries, closed_subnet=self._subnet, avoids_loopback=launch.avoids_loopback
-            )
-        image = provide(store, spec, registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
+        with self._registries_of(launch) as registries:
+            image = provide(store, spec, registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
         self._holds[launch.container_id] = store
         hold = partial(store.hold, image.image_id, launch.container_id)
         layers = hold()

@@ -11,8 +11,10 @@ import socket
 
 import urllib3
 from urllib3.connection import HTTPConnection, HTTPSConnection
+from urllib3.exceptions import NewConnectionError
 
 from mesos_actor.isolation.images.errors import ImageError
+from mesos_actor.isolation.outlet import Connect
 
 
 def restrict(pool: urllib3.PoolManager, closed_subnet: str, loopback_port: int | None) -> None:
@@ -34,10 +36,25 @@ def restrict(pool: urllib3.PoolManager, closed_subnet: str, loopback_port: int |
                 raise
             return connected
 
-    class CheckedTls(Checked, HTTPSConnection):
-        pass
+    _use(pool, Checked)
 
+
+def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
+    """Make the pool open all its connections with `connect`, also those to a proxy."""
+
+    class Diverted(HTTPConnection):
+        def _new_conn(self) -> socket.socket:
+            try:
+                return connect((self.host, self.port), urllib3.Timeout.resolve_default_timeout(self.timeout))
+            except OSError as error:
+                raise NewConnectionError(self, f"no connection from the team's network: {error}") from None
+
+    _use(pool, Diverted)
+
+
+def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection]) -> None:
+    tls = type(plain.__name__, (plain, HTTPSConnection), {})
     pool.pool_classes_by_scheme = {
-        "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": Checked}),
-        "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": CheckedTls}),
+        "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),
+        "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": tls}),
     }

@@ -19,7 +19,7 @@ import msgspec
 import urllib3
 
 from mesos_actor.isolation.images.blob import verified
-from mesos_actor.isolation.images.destinations import restrict
+from mesos_actor.isolation.images.destinations import divert, restrict
 from mesos_actor.isolation.images.errors import Cancelled, ImageError
 from mesos_actor.isolation.images.manifest import (
     INDEXES,
@@ -35,6 +35,7 @@ from mesos_actor.isolation.images.manifest import (
 from mesos_actor.isolation.images.platform import choose, own_platform
 from mesos_actor.isolation.images.source import LayerBlob, Resolved, resolved
 from mesos_actor.isolation.images.tar import Source
+from mesos_actor.isolation.outlet import Connect
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest
 
@@ -75,6 +76,8 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     """The pull may not use an address of this subnet."""
     avoids_loopback: bool = False
     """Whether the pull may use the host's loopback only at the registry's own port."""
+    connect: Connect | None = None
+    """Opens the connections from a team's network, whose rules then replace the two above."""
 
 
 class _Auth(msgspec.Struct, frozen=True):
@@ -370,10 +373,16 @@ def _pool(url: str, options: RegistryOptions) -> urllib3.PoolManager:
     """A connection pool for the registry, using the proxy set in the environment."""
     parts = urlsplit(url)
     proxy = urllib.request.getproxies().get(parts.scheme)
-    if proxy and not urllib.request.proxy_bypass(parts.netloc):
-        return urllib3.ProxyManager(proxy, ca_certs=options.ca_file)
-    pool = urllib3.PoolManager(ca_certs=options.ca_file)
-    if options.closed_subnet:
+    if proxy and urllib.request.proxy_bypass(parts.netloc):
+        proxy = None
+    pool = (
+        urllib3.ProxyManager(proxy, ca_certs=options.ca_file)
+        if proxy
+        else urllib3.PoolManager(ca_certs=options.ca_file)
+    )
+    if options.connect is not None:
+        divert(pool, options.connect)
+    elif options.closed_subnet and not proxy:
         own_port = parts.port or (443 if parts.scheme == "https" else 80)
         restrict(pool, options.closed_subnet, own_port if options.avoids_loopback else None)
     return pool

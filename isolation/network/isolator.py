@@ -18,7 +18,8 @@ import re
 import threading
 import time
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from mesos_actor.isolation.network.plan import (
     BANDWIDTH,
     EXECUTOR_PORTS,
     FIRST,
+    GATEWAY,
     Endpoint,
     Plan,
     described,
@@ -37,6 +39,7 @@ from mesos_actor.isolation.network.plan import (
 )
 from mesos_actor.isolation.network.rules import no_rules, rules
 from mesos_actor.isolation.network.watch import Action
+from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.isolator import (
     BaseIsolator,
     Contribution,
@@ -51,7 +54,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.fair_bounds import is_full_for
 from mesos_actor.protocol.ids import Address, ContainerId, host_of
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import PortMapping
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.validation.container import DOCKER
 from mesos_actor.protocol.validation.network import (
@@ -148,6 +151,25 @@ class NetworkIsolator(BaseIsolator):
             return None
         name = self._plan_of(endpoint).link(endpoint.number)
         return Joined(self._host.namespace_path(name), self._resolvers.get(container_id, ""))
+
+    @contextmanager
+    def outlet(self, launch: LaunchContainer) -> Iterator[Outlet | None]:
+        """Yield the container's network. If it has none, or none yet, it gets one without ports for that time."""
+        if not (launch.has_rivals and launch.has_team_network):
+            yield None
+            return
+        is_temporary = launch.container_id not in self._endpoints
+        try:
+            if is_temporary:
+                command = Command(launch.command.argv, container=ContainerSpec(network=BRIDGE))
+                alone = {"replaces_host_network": False, "group_container": ""}
+                self.prepare(msgspec.structs.replace(launch, command=command, **alone), "")
+            joined = self.joined(launch.container_id)
+            assert joined is not None
+            yield Outlet(joined.namespace, self._plan.address(GATEWAY))
+        finally:
+            if is_temporary:
+                self.cleanup(launch.container_id)
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         spec = launch.command.container

@@ -9,14 +9,17 @@ import http.client
 import ipaddress
 import os
 import re
+import socket
 import ssl
 import sys
 import time
 import urllib.error
 import urllib.request
+from contextlib import ExitStack
 from functools import partial
 from typing import IO, Any
 
+from mesos_actor.isolation.outlet import Outlet, connecting_from
 from mesos_actor.isolation.pipeline.helper_process import Failed, answer, order_of
 
 MAX_MEMORY_BYTES = 256 << 20
@@ -115,4 +118,9 @@ def main() -> None:
         with open(target.fileno(), "wb", closefd=False) as file:
             download(order["url"], file, order["max_bytes"], order["stall_s"], tls)
 
-    answer(work, MAX_MEMORY_BYTES, order["user"])
+    with ExitStack() as stack:
+        if order["outlet"]:
+            connect = stack.enter_context(connecting_from(Outlet(*order["outlet"])))
+            # http.client opens all connections with this function, also those to a proxy.
+            vars(socket)["create_connection"] = lambda address, timeout_s, _: connect(address, timeout_s)
+        answer(work, MAX_MEMORY_BYTES, order["user"])

@@ -17,6 +17,7 @@ from io import BufferedRandom, BufferedReader
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.isolation.pipeline.helper_process import Failed, run_apart
 from mesos_actor.protocol.container_settings import ContainerSettings
@@ -72,11 +73,12 @@ class Downloads:
         principal: str = "",
         user: User = None,
         avoids_loopback: bool = False,
+        outlet: Outlet | None = None,
     ) -> Opened:
         """Return the verified content of `uri`, from the cache or downloaded to the file system of `sandbox`. Blocks.
-        Concurrent requests for a cacheable file share one download, which connects as `user`, and with
-        `avoids_loopback` not to the host's loopback. Raises FetchError, OSError."""
-        access = {"user": user, "avoids_loopback": avoids_loopback}
+        Concurrent requests for a cacheable file share one download, which connects as `user`, from `outlet` if given,
+        and with `avoids_loopback` not to the host's loopback. Raises FetchError, OSError."""
+        access = {"user": user, "avoids_loopback": avoids_loopback, "outlet": outlet}
         if not uri.cache:
             return self._download(uri, sandbox, max_bytes, cancelled, access)
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input

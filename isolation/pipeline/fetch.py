@@ -17,6 +17,7 @@ from urllib.parse import unquote, urlsplit
 
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.inside import open_through
+from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.archive_process import ArchiveOrder, unpack_apart
 from mesos_actor.isolation.pipeline.downloads import Downloads, Opened, User, verify
 from mesos_actor.isolation.pipeline.fetch_target import (
@@ -113,6 +114,8 @@ class Sources(NamedTuple):
     """Whether downloads connect as the task's user, so that the host's firewall can tell teams apart."""
     avoids_loopback: bool = False
     """Whether downloads may not connect to the host's loopback, which the task itself cannot reach."""
+    outlet: Outlet | None = None
+    """The network from which downloads connect; None for the host's."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
@@ -230,8 +233,9 @@ def fetch(
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
                     user = _user_of(owner) if sources.has_rivals else None
+                    access = user, sources.avoids_loopback, sources.outlet
                     source = sources.downloads.open(
-                        uri, Path(sandbox), target.left_bytes, cancelled, principal, user, sources.avoids_loopback
+                        uri, Path(sandbox), target.left_bytes, cancelled, principal, *access
                     )
                 else:
                     name, source = _open_local(uri, PrivateReader(reader, sources.hidden) if sources.private else None)

@@ -8,6 +8,7 @@ forgotten.
 The container lifecycle, as an isolator sees it:
 
     admit      among several teams: the sandbox was just made, and is empty. It can make the launch wait
+    outlet     on a thread, around the downloads: provide the network from which they connect
     prepare    before the launch: create resources and return instructions for the launcher's child. Raising
                IsolatorError fails the launch with that message; never silently ignore a request that cannot be met
     started    the main process is running; called again after an agent restart
@@ -32,11 +33,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, Protocol
 
 import msgspec
 
+from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContext, ExecContexts
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import ContainerId
@@ -123,6 +126,11 @@ class Isolator(Protocol):
     def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
         """Take charge of the new sandbox. Returns what the launch must wait for, if anything. Raises IsolatorError."""
 
+    def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
+        """The network from which the launch downloads; None for the host's. Called only if it `makes_networks`. Blocks.
+        Raises IsolatorError."""
+        ...
+
     def slow(self, launch: LaunchContainer) -> bool:
         """Whether preparing this launch may wait for a disk or a network."""
         ...
@@ -173,6 +181,9 @@ class BaseIsolator:
 
     def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
         return None
+
+    def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
+        return nullcontext()
 
     def slow(self, launch: LaunchContainer) -> bool:
         return False
@@ -249,6 +260,10 @@ class Isolation:
     def admit(self, launch: LaunchContainer, sandbox: str) -> list[Wait]:
         """Return what the launch must wait for. Raises IsolatorError."""
         return [wait for isolator in self._isolators if (wait := isolator.admit(launch, sandbox)) is not None]
+
+    def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
+        """The network from which the launch downloads; None for the host's. Blocks. Raises IsolatorError."""
+        return next((one.outlet(launch) for one in self._isolators if one.makes_networks), nullcontext())
 
     def slow(self, launch: LaunchContainer) -> bool:
         return bool(self._isolators) and any(isolator.slow(launch) for isolator in self._isolators)

@@ -143,19 +143,7 @@ class Preparation:
             for wait in sandbox.waits:
                 wait(cancelled)
             if launch.command.uris:
-                owner = sandbox.owner
-                rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
-                disk_bytes = launch.resources.disk_bytes()
-                if (reader := host_identity(launch)) is not None:
-                    rights = (reader.user_id, min(reader.groups), reader)
-                sources = self._sources._replace(
-                    private=launch.private,
-                    is_of_a_team=launch.is_of_a_team,
-                    has_rivals=launch.has_rivals,
-                    avoids_loopback=launch.avoids_loopback,
-                )
-                with within_quotas() if launch.has_rivals else contextlib.nullcontext():
-                    fetch(launch.command.uris, sandbox.path, cancelled, rights, disk_bytes, sources, launch.principal)
+                self._fetch(launch, sandbox, cancelled)
             if cancelled.is_set():
                 raise NotPrepared("fetch", "cancelled")
             return self.contribution(launch, sandbox, cancelled)
@@ -163,10 +151,29 @@ class Preparation:
             raise NotPrepared("fetch-full" if error.full else "fetch", str(error)) from None
         except CommandError as error:
             raise NotPrepared("spawn", str(error)) from None
+        except IsolatorError as error:
+            raise NotPrepared(error.reason, error.text) from None
         except NotPrepared:
             raise
         except Exception as error:  # noqa: BLE001 - a bug of ours must not leave the launch without an answer
             raise NotPrepared("fetch", f"internal error while preparing the launch: {error!r}") from None
+
+    def _fetch(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> None:
+        owner, uris = sandbox.owner, launch.command.uris
+        rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
+        if (reader := host_identity(launch)) is not None:
+            rights = (reader.user_id, min(reader.groups), reader)
+        has_downloads = any(uri.is_download for uri in uris)
+        with self._isolation.outlet(launch) if has_downloads else contextlib.nullcontext() as outlet:
+            sources = self._sources._replace(
+                private=launch.private,
+                is_of_a_team=launch.is_of_a_team,
+                has_rivals=launch.has_rivals,
+                avoids_loopback=launch.avoids_loopback,
+                outlet=outlet,
+            )
+            with within_quotas() if launch.has_rivals else contextlib.nullcontext():
+                fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
 
     def fields(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> dict[str, Any]:
         """Build the launch request for the launcher (launcher/wire.py). Raises NotPrepared."""

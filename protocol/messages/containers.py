@@ -60,6 +60,8 @@ class LaunchContainer(Message, frozen=True):
     """Set among several teams if the `disk` in `resources` was not requested, and is only a limit."""
     segment: int = 0
     """Among several teams, only containers with this number reach its published ports; 0: all do."""
+    has_team_network: bool = False
+    """Set if the access table keeps its owner off the host's network, whichever network the command has."""
 
     @property
     def has_rivals(self) -> bool:

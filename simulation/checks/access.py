@@ -120,9 +120,9 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} runs as {user!r}")
         if not (self.has_roles(owner, [entry.role], since) or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} runs in the role {entry.role!r}")
-        is_on_host = launch.command.is_on_host_network
+        is_on_host = launch.command.is_on_host_network or not launch.has_team_network
         if is_on_host and all(_has_only_bridge(table, owner) for table in self.tables[since:]):
-            self.fail(f"a task of {owner!r} runs on the host's network")
+            self.fail(f"a task of {owner!r} runs or downloads on the host's network")
         if launch.private and all(launch.segment not in _segments(table, owner) for table in self.tables[since:]):
             self.fail(f"a task of {owner!r} runs in the segment {launch.segment}")
         team = launch.team_name

@@ -53,7 +53,8 @@ def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
 
 
 def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection]) -> None:
-    tls = type(plain.__name__, (plain, HTTPSConnection), {})
+    bases: tuple[type, ...] = (plain, HTTPSConnection)
+    tls = type(plain.__name__, bases, {})
     pool.pool_classes_by_scheme = {
         "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),
         "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": tls}),

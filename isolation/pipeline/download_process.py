@@ -122,5 +122,5 @@ def main() -> None:
         if order["outlet"]:
             connect = stack.enter_context(connecting_from(Outlet(*order["outlet"])))
             # http.client opens all connections with this function, also those to a proxy.
-            vars(socket)["create_connection"] = lambda address, timeout_s, _: connect(address, timeout_s)
+            setattr(socket, "create_connection", lambda address, wait_s, _: connect(address, wait_s))  # noqa: B010
         answer(work, MAX_MEMORY_BYTES, order["user"])

@@ -350,15 +350,15 @@ def test_a_segments_published_ports_are_closed_to_other_segments(bench: NetworkB
         ads, lab, db, outside = (stack.enter_context(socket_at(*place)) for place in places.items())
         reader = stack.enter_context(socket_at("outside", 9_001))
         reader.setsockopt(socket.SOL_IP, socket.IP_RECVTOS, 1)
-        for client, name in ((lab, b"lab"), (db, b"db"), (ads, b"ads")):
+        for client, data in ((lab, b"lab"), (db, b"db"), (ads, b"ads")):
             client.setsockopt(socket.SOL_IP, socket.IP_TOS, MARKS[1] << 2)  # forged, except for ads
-            client.sendto(name, (OUTSIDE, 9_001))
+            client.sendto(data, (OUTSIDE, 9_001))
             ((_, _, mark),) = reader.recvmsg(99, 99)[1]
             outside.setsockopt(socket.SOL_IP, socket.IP_TOS, mark[0])
             for sender in (client, outside):
                 for port in (31_007, 31_008):
-                    sender.sendto(name, (HOST, port))
-                assert db.recv(99) == name
+                    sender.sendto(data, (HOST, port))
+                assert db.recv(99) == data
         outside.setsockopt(socket.SOL_IP, socket.IP_TOS, 0)
         outside.sendto(b"outside", (HOST, 31_007))
         assert [ads.recv(99) for _ in range(3)] == [b"ads", b"ads", b"outside"]

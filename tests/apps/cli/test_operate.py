@@ -200,3 +200,15 @@ def test_access_warns_of_a_role_that_teams_share_and_that_counts_for_none(
     access.set_rule("bob", roles=roles, dry_run=True)
 
     assert capsys.readouterr().err.count("warning: several teams have the role") == warnings
+
+
+@pytest.mark.parametrize(("segment", "named"), [(None, "ann, bob"), ("open", "ann"), ("2", "ann")])
+def test_access_warns_of_principals_without_a_segment(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], segment: str | None, named: str
+) -> None:
+    table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads"], "network": "bridge"}]}
+    monkeypatch.setattr(client, "query", lambda *given: [table] if "access" in given else [])
+
+    access.set_rule("bob", roles="lab", network="bridge", segment=segment, dry_run=True)
+
+    assert f"warning: {named}: all teams reach" in capsys.readouterr().err

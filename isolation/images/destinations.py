@@ -36,7 +36,10 @@ def restrict(pool: urllib3.PoolManager, closed_subnet: str, loopback_port: int |
                 raise
             return connected
 
-    _use(pool, Checked)
+    class CheckedTls(Checked, HTTPSConnection):
+        pass
+
+    _use(pool, Checked, CheckedTls)
 
 
 def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
@@ -49,12 +52,13 @@ def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
             except OSError as error:
                 raise NewConnectionError(self, f"no connection from the team's network: {error}") from None
 
-    _use(pool, Diverted)
+    class DivertedTls(Diverted, HTTPSConnection):
+        pass
+
+    _use(pool, Diverted, DivertedTls)
 
 
-def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection]) -> None:
-    bases: tuple[type, ...] = (plain, HTTPSConnection)
-    tls = type(plain.__name__, bases, {})
+def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection], tls: type[HTTPSConnection]) -> None:
     pool.pool_classes_by_scheme = {
         "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),
         "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": tls}),

@@ -127,7 +127,7 @@ class Agent(Actor):
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
         self.questions = ClientRequests(settings, self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
-        self.shortages = DiskShortages(self.workload, self.disk)
+        self.shortages = DiskShortages(self.workload, self.disk, settings.disk_room)
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
@@ -259,6 +259,7 @@ class Agent(Actor):
                 settings.http_port,
                 capabilities=AGENT_CAPABILITIES,
                 unenforced=settings.unenforced,
+                disk_room=settings.disk_room,
             ),
             identity.registration,
             identity.agent_id,

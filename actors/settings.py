@@ -10,6 +10,7 @@ import msgspec
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.location import Location
+from mesos_actor.protocol.messages.values import DiskRoom
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 
@@ -122,6 +123,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     isolation_warning: str = ""
     unenforced: tuple[str, ...] = ()
     """What its host lacks to enforce the limits between teams (AgentInfo.unenforced)."""
+    disk_room: DiskRoom | None = None
+    """The room of its disk for teams' images (AgentInfo.disk_room)."""
     location: Location = Location()
     """Where the work directory is."""
     boot_id: str = ""

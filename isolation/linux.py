@@ -23,7 +23,7 @@ from mesos_actor.isolation.devices.gpus import discover
 from mesos_actor.isolation.devices.isolator import DevicesIsolator
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.host_resources import measure
-from mesos_actor.isolation.images.garbage import TEAM_DISK_SHARE
+from mesos_actor.isolation.images.garbage import team_max_bytes
 from mesos_actor.isolation.launcher.client import IDLE_S
 from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
@@ -35,7 +35,6 @@ from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.pipeline.predecessors import PredecessorsIsolator
-from mesos_actor.protocol.container_settings import ContainerSettings
 
 _DIGEST_CHARACTERS = 8
 
@@ -97,15 +96,10 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         config.volume_roots,
         confine_all=config.confine_all,
         images_max_bytes=settings.images_max_bytes,
-        team_images_max_bytes=settings.team_images_max_bytes or _default_team_images_bytes(work_dir, settings),
+        team_images_max_bytes=team_max_bytes(measure(work_dir).disk_bytes, settings),
         joined=network.joined if network else None,
         outlet=(network or BaseIsolator()).outlet,
         hidden=config.sources.hidden,
         container_subnet=config.container_subnet,
     )
     return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000, ledger=config.ledger)]
-
-
-def _default_team_images_bytes(work_dir: Path, settings: ContainerSettings) -> int:
-    disk_bytes = measure(work_dir).disk_bytes
-    return min(settings.images_max_bytes, disk_bytes // TEAM_DISK_SHARE) if disk_bytes else settings.images_max_bytes

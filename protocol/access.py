@@ -111,7 +111,9 @@ class Access:
         """Top-level role -> the team that it names, or else the only team that may use it."""
         used = ((name, role) for name in self.first_roles for role in tops[name])
         on_hosts = {self.home_of(name) if role == DEFAULT_ROLE else GROUP_PREFIX + role for name, role in used}
-        self.has_rivals = len(on_hosts) > 1
+        self.host_team_count = len(on_hosts)
+        """The number of teams to which the work on a host can belong (`team_of`)."""
+        self.has_rivals = self.host_team_count > 1
         """Whether the work on a host can belong to several teams (`team_of`)."""
 
     def home_of(self, principal: str) -> str:

@@ -1,7 +1,10 @@
 """Makes room for the `disk` that teams have requested, before it is written (isolation/disk/ledger.py).
 
 Only data that no request covers is given up: first ended sandboxes, then containers that exceed their requests. Both
-come from the team that has most. Unlike a full disk (disk_pressure.py), a shortage refuses no launch.
+come from the team that has most. Launches wait meanwhile.
+
+If that cannot be enough, the shortage is **tolerated**: all get their limits, without the room. An agent that has left
+room for its teams (DiskRoom) never does that, or a team could cause it with data that is hard to remove.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from mesos_actor.actors.agent_parts.client_requests import SANDBOX
 from mesos_actor.actors.agent_parts.disk_pressure import DISK, MAX_LATE_US, MEASURE_AGAIN_US, DiskPressure, excess_of
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
     DiskShortage,
@@ -26,6 +30,7 @@ from mesos_actor.protocol.messages.containers import (
     SandboxSizes,
     TolerateShortage,
 )
+from mesos_actor.protocol.messages.values import DiskRoom
 from mesos_actor.protocol.senders import Sender
 
 MAX_END_US = 5 * SECOND_US
@@ -37,7 +42,9 @@ MAX_SUSPECTS = 1 << 14
 class DiskShortages:
     """Answers each report of a shortage with one round: collect, measure, terminate."""
 
-    def __init__(self, workload: Workload, pressure: DiskPressure) -> None:
+    def __init__(self, workload: Workload, pressure: DiskPressure, room: DiskRoom | None) -> None:
+        self._room = room
+        self._has_warned = False
         self._workload = workload
         self._pressure = pressure
         pressure.size_listeners.append(self._on_sizes)
@@ -63,7 +70,7 @@ class DiskShortages:
         was_urgent = self._latest.free < self._latest.needed
         self._latest, is_urgent = message, message.free < message.needed
         if not is_urgent:
-            self._suspects = 1
+            self._suspects, self._has_warned = 1, False
         elif not was_urgent:
             self._patient_until_us = ctx.now_us + MAX_LATE_US
         self._ending = [name for name in self._ending if name in self._workload.containers]
@@ -101,10 +108,11 @@ class DiskShortages:
             [one for one in sizes if teams[one.container_id]], excess, teams, missing, self._suspects
         )
         is_hopeless = not chosen and (self._latest.is_tolerated or not self._pressure.late_teams)
-        if is_hopeless and not self._latest.is_tolerated:
-            text = "the requested disk exceeds what the agent can free; leave room for images when you declare `disk`"
+        if is_hopeless and not self._has_warned:
+            self._has_warned = True
+            text = "the requested disk exceeds what the agent can free; declare less `disk`, or remove other files"
             ctx.warn("disk_overcommitted", lacking=self._latest.lacking, missing=missing, text=text)
-        ctx.send_at_once(DISK, TolerateShortage(is_hopeless))
+        ctx.send_at_once(DISK, TolerateShortage(is_hopeless and may_tolerate(self._room, self._workload.access)))
         self._ending = [one.container_id for one in chosen]
         self._not_before_us = ctx.now_us + (MEASURE_AGAIN_US if is_hopeless else MAX_END_US if chosen else 0)
         self._suspects = min(MAX_SUSPECTS, 2 * self._suspects) if any(one.leftover_bytes for one in chosen) else 1
@@ -115,6 +123,11 @@ class DiskShortages:
             )
             ctx.warn("biggest_writer_ended", container=one.container_id, text=text)
             ctx.send_at_once(CONTAINERIZER, KillContainer(one.container_id, 0, "disk", text))
+
+
+def may_tolerate(room: DiskRoom | None, access: Access) -> bool:
+    """Whether the agent offers more `disk` than it can keep free among these teams."""
+    return room is None or room.missing_bytes(access.host_team_count) > 0
 
 
 def over_requests(

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator, Mapping
 from datetime import datetime
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 import typer
@@ -15,7 +16,8 @@ from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printabl
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
-from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.values import DiskRoom, FrameworkInfo
+from mesos_actor.protocol.resources.bundle import MIB
 from mesos_actor.protocol.validation.access import changed_table
 
 Cluster = tuple[str, str, bool, float]
@@ -62,6 +64,10 @@ UNENFORCED = {
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""
 ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
 WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
+NO_DISK_ROOM = (
+    "the images of {teams} teams can take requested disk; declare a `disk` that is lower by {size_mib} MiB, or "
+    "a lower team_images_max_bytes, which each team needs twice"
+)
 MAX_NAMES = 10
 """Hosts or principals that one warning names; the others are counted."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
@@ -108,10 +114,16 @@ def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
         note(f"warning: {_some(undecided, 'access show')}: {WITHOUT_SEGMENT}")
     hosts: dict[str, list[str]] = {}
     for row in query(*cluster, "agents", {}):
-        for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
-            hosts.setdefault(name, []).append(row["hostname"])
-    for name, names in hosts.items():
-        note(f"warning: {_some(sorted(names), 'agents --json')}: {UNENFORCED.get(name, name)}")
+        for text in _lacks_of(row, access.host_team_count) if row["state"] != "gone" else ():
+            hosts.setdefault(text, []).append(row["hostname"])
+    for text, names in hosts.items():
+        note(f"warning: {_some(sorted(names), 'agents --json')}: {text}")
+
+
+def _lacks_of(agent: Mapping[str, Any], teams: int) -> Iterator[str]:
+    yield from (UNENFORCED.get(name, name) for name in agent.get("unenforced", ()))
+    if "disk_room" in agent and (missing_bytes := msgspec.convert(agent["disk_room"], DiskRoom).missing_bytes(teams)):
+        yield NO_DISK_ROOM.format(teams=teams, size_mib=-(-missing_bytes // MIB))
 
 
 def _some(names: list[str], command: str) -> str:

@@ -20,6 +20,7 @@ from mesos_actor.isolation.composing import ComposingContainerizer
 from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
 from mesos_actor.isolation.containerizers import find
 from mesos_actor.isolation.disk.ledger import DiskLedger
+from mesos_actor.isolation.disk.room import disk_room
 from mesos_actor.isolation.disk.volumes import VolumesPort, check_disks
 from mesos_actor.isolation.exec_sessions.port import ExecPort
 from mesos_actor.isolation.host_resources import detect, measure
@@ -106,6 +107,9 @@ class AgentAssembly:
         runtime.add_port("checks", checks)
 
         lacking = unenforced(work_dir, detected.resources, choice.name, config.containerizers)
+        room, at_start = None, config.agent_settings(Resources(), masters=())
+        if not {"cgroups", "project-quotas"} & set(lacking):
+            room = disk_room(work_dir, detected.resources, at_start, at_start.disk_low_bytes)
 
         def agent() -> Agent:
             sessions.close()  # a restarted actor knows none of them
@@ -114,7 +118,7 @@ class AgentAssembly:
                 (address(self._transport().node, "master"),) if self._has_master else master_addresses(config.masters)
             )
             host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking, measured.usable_cpus)
-            settings = self.config.agent_settings(detected.resources, masters, __version__, *host)
+            settings = self.config.agent_settings(detected.resources, masters, __version__, *host, room)
             made = Agent(settings) if self.http is None else self.http.agent(settings, self._transport().node)
             self._transport().known_teams["agent"] = partial(timed_team, made.workload)
             return made

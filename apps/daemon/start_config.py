@@ -10,6 +10,7 @@ import msgspec
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.location import Location
+from mesos_actor.protocol.messages.values import DiskRoom
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.validation.network import DEFAULT_SUBNET, is_loopback
 from mesos_actor.runtime.config_values import host_and_port, master_addresses
@@ -145,10 +146,11 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         boot_id: str = "",
         unenforced: tuple[str, ...] = (),
         processors: int | None = None,
+        disk_room: DiskRoom | None = None,
     ) -> AgentSettings:
         """Build the agent's settings. `resources` is everything it offers, and `masters` overrides the configured
         addresses. `isolation` is the isolation chosen on this host, `warning` a note on it for the operator,
-        `location` the location of the work directory, and `unenforced` as in AgentInfo."""
+        `location` the location of the work directory, and `unenforced` and `disk_room` as in AgentInfo."""
         return AgentSettings(
             hostname=self.hostname,
             masters=master_addresses(self.masters) if masters is None else masters,
@@ -158,6 +160,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
             isolation=isolation,
             isolation_warning=warning,
             unenforced=unenforced,
+            disk_room=disk_room,
             location=location,
             boot_id=boot_id,
             processors=processors,

@@ -1,7 +1,8 @@
 """Keeps the requested `disk` of teams' containers and volumes free, by setting the containers' project quotas.
 
 claims.py has the rule. A limit is raised only out of what no other limit covers, so no write can take another
-container's room. If that is not enough for a launch, the launch waits, and the `disk` port reports a DiskShortage.
+container's room. If that is not enough for a launch, the launch waits, and the `disk` port reports a DiskShortage. It
+never starts without its room, unless the shortage is tolerated.
 """
 
 from __future__ import annotations
@@ -19,13 +20,15 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.disk.claims import Claim, cushions, divided, margins, shortage, unlent
 from mesos_actor.isolation.disk.fullness import Space
-from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, FIRST_VOLUME_PROJECT, HEADROOM_BYTES
+from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, FIRST_VOLUME_PROJECT, HEADROOM_BYTES, shown_size
 from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas
-from mesos_actor.isolation.pipeline.isolator import Wait
+from mesos_actor.isolation.pipeline.isolator import IsolatorError, Wait
 from mesos_actor.protocol.messages.containers import DiskShortage, LaunchContainer
 
-MAX_WAIT_S = 10.0
-"""After this long, a launch goes ahead with a part of its request. It gets the rest as room is made."""
+MAX_WAIT_S = 50.0
+"""After this long, a launch that lacks its room is dropped. An executor's default time to register is longer."""
+MAX_LOAN_WAIT_S = 10.0
+"""How long a launch without a request waits for the end of a shortage."""
 LEAST_REQUEST = (128 << 10, 32)
 """The bytes and files that every container has, for its own directories and output."""
 CLOSED = (2 * UNIT_BYTES, 1)
@@ -104,8 +107,7 @@ class DiskLedger:
                 return None
             self._quotas.set_limit(project, *LEAST_REQUEST)  # the launch needs that in any case
             account.limits = list(LEAST_REQUEST)
-            until_s, balance = time.monotonic() + MAX_WAIT_S, self._balances_begun + 1
-            return partial(self._wait, project, not launch.requested_disk_bytes, balance, until_s)
+            return partial(self._wait, project, launch, self._balances_begun + 1, time.monotonic())
 
     def resize(self, project: int, requested_bytes: int, limit_bytes: int | None, root_bytes: int) -> None:
         """Change an account. It gets at once what is not lent, and the rest as room is made."""
@@ -160,22 +162,27 @@ class DiskLedger:
         size_bytes = account.requested_bytes // UNIT_BYTES * UNIT_BYTES
         return max(least_bytes, size_bytes), max(least_inodes, size_bytes // self._inode_bytes)
 
-    def _wait(self, project: int, needs_loan: bool, balance: int, until_s: float, cancelled: threading.Event) -> None:
-        """Block until the project has its request. One that `needs_loan` also waits for the end of a shortage."""
+    def _has_room(self, account: _Account, has_volumes: bool) -> bool:
+        """Whether the account has its request. A volume has its quota from the start, so that must be covered too."""
+        has_request = all(limit >= least for limit, least in zip(account.limits, self._requests(account), strict=True))
+        return has_request and (self.is_tolerated or not has_volumes or min(self._unlent) >= 0)
 
-        def is_ready() -> bool:
-            account = self._accounts.get(project)
-            if account is None or cancelled.is_set():
-                return True
-            has_request = all(
-                limit >= least for limit, least in zip(account.limits, self._requests(account), strict=True)
-            )
-            return has_request and not (needs_loan and self._is_short)
-
+    def _wait(
+        self, project: int, launch: LaunchContainer, balance: int, began_s: float, cancelled: threading.Event
+    ) -> None:
+        """Block until the launch has its room. Raises IsolatorError after MAX_WAIT_S."""
         with contextlib.suppress(OSError):  # the `disk` port repeats it, and reports the error
             self.balance(unless_done=balance)
         with self._changed:
-            while not is_ready() and time.monotonic() < until_s:
+            while (account := self._accounts.get(project)) is not None and not cancelled.is_set():
+                waited_s = time.monotonic() - began_s
+                if self._has_room(account, bool(launch.volumes)):
+                    if launch.requested_disk_bytes or not self._is_short or waited_s >= MAX_LOAN_WAIT_S:
+                        return
+                elif waited_s >= MAX_WAIT_S:
+                    what = shown_size(launch.requested_disk_bytes) + (" and its volumes" if launch.volumes else "")
+                    text = f"disk: this agent could not make room for {what} in {MAX_WAIT_S:g} s; launch it again"
+                    raise IsolatorError("full", text)
                 self._changed.wait(_CANCEL_POLL_S)
 
     # -- balancing --------------------------------------------------------------------------------------------------

@@ -31,6 +31,9 @@ _GET_XATTR, _SET_XATTR = 0x801C581F, 0x401C5820
 _FSXATTR = struct.Struct("=5I8x")
 """struct fsxattr: flags, two sizes, project, one size more."""
 _INHERIT = 0x200
+_XFS_MAGIC = 0x58465342
+_STATFS_LONGS = 32
+"""More than struct statfs has. Its first field is the file system's type."""
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -113,6 +116,15 @@ def why_no_quotas(path: Path) -> str:
     except QuotaError as error:
         return str(error)
     return ""
+
+
+def is_xfs(path: Path) -> bool:
+    """Whether `path` is on an XFS. Raises OSError."""
+    found = (ctypes.c_long * _STATFS_LONGS)()
+    if _LIBC.statfs(os.fsencode(path), found):
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code), str(path))
+    return bool(found[0] == _XFS_MAGIC)
 
 
 def _attributes(descriptor: int) -> tuple[int, ...]:

@@ -13,9 +13,16 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
+from mesos_actor.isolation.disk.ledger import CLOSED
 from mesos_actor.isolation.disk.leftovers import remove_project
-from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
+from mesos_actor.isolation.disk.limit import (
+    FIRST_VOLUME_PROJECT,
+    HEADROOM_BYTES,
+    LAST_VOLUME_PROJECT,
+    VOLUME_HEADROOM_BYTES,
+)
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
+from mesos_actor.isolation.disk.room import inode_bytes_of
 from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
@@ -23,15 +30,13 @@ from mesos_actor.isolation.removal import remove_tree
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.operations import TendVolume, VolumeTended
+from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import checkpointed
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
-LEAST_HEADROOM_BYTES = 64 << 10
-"""So the smallest volume has limits too: a limit of 0 bytes or files is none."""
 
 
 def check_disks(declared: Resources) -> None:
@@ -65,10 +70,23 @@ class VolumesPort:
             self._answer(sender, self._tend(message))
         elif message not in self._busy:
             self._busy.add(message)
+            if message.action == "delete":
+                self._close_quota(message.directory)
             if self._threads is None:
                 self._threads = Threads(asyncio.get_running_loop(), 1, "volumes", lambda: self._threads is None)
             queue = f"{message.action} {message.directory.role.partition('/')[0]}"
             self._threads.run(partial(self._tend, message), partial(self._answer, sender), queue)
+
+    def _close_quota(self, volume: VolumeDirectory) -> None:
+        """End a destroyed volume's writes and its request (ledger.py) now: its removal can take any time."""
+        try:
+            with closing(ProjectQuotas(str(directory_of(self._work_dir, volume)))) as quotas:
+                if (project := quotas.project()) >= FIRST_VOLUME_PROJECT:
+                    quotas.set_limit(project, *CLOSED)
+        except (QuotaError, FileNotFoundError):
+            return  # it has no quota, or is gone
+        except (InvalidInput, OSError) as error:
+            self._outlet.log("volume_not_limited", "warning", volume=volume.volume_id, text=str(error))
 
     def _answer(self, agent: Address, answer: VolumeTended) -> None:
         self._busy.discard(answer.request)
@@ -121,8 +139,9 @@ def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
             if project > LAST_VOLUME_PROJECT:
                 raise OSError(f"{path} gets no project quota: its inode number is too large")
             # Among teams, the headroom of many small volumes must not take what others have requested.
-            quota_bytes = size_bytes + (LEAST_HEADROOM_BYTES if limits_files else HEADROOM_BYTES)
-            quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if limits_files else 0)
+            quota_bytes = size_bytes + (VOLUME_HEADROOM_BYTES if limits_files else HEADROOM_BYTES)
+            inodes = max(1, quota_bytes // inode_bytes_of(path.parent))  # the volume itself would report its quota
+            quotas.set_limit(project, quota_bytes, inodes if limits_files else 0)
             if quotas.project() != project:  # a listing waits for the directory's lock, which a task can hold
                 with os.scandir(descriptor) as entries:
                     if next(entries, None) is None:

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 
 import msgspec
 
+from mesos_actor.protocol.container_settings import ContainerSettings
+
 IMAGES_MAX_BYTES = 20 << 30
 """Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""
 TEAM_DISK_SHARE = 8
@@ -27,6 +29,12 @@ class ImageFacts(msgspec.Struct, frozen=True):
 class LayerFacts(msgspec.Struct, frozen=True):
     diff_id: str
     size_bytes: int
+
+
+def team_max_bytes(disk_bytes: int | None, settings: ContainerSettings) -> int:
+    """The limit on one team's images, on a file system of that size; None if it is unknown."""
+    share_bytes = disk_bytes // TEAM_DISK_SHARE if disk_bytes else settings.images_max_bytes
+    return settings.team_images_max_bytes or min(settings.images_max_bytes, share_bytes)
 
 
 def to_remove(

@@ -82,7 +82,8 @@ class Downloads:
         if not uri.cache:
             return self._download(uri, sandbox, max_bytes, cancelled, access)
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
-        limit_bytes = min(self.settings.fetcher_cache_bytes, shutil.disk_usage(sandbox).total // DISK_SHARE)
+        disk_bytes = shutil.disk_usage(sandbox.parent).total  # the sandbox itself would report its project quota
+        limit_bytes = min(self.settings.fetcher_cache_bytes, disk_bytes // DISK_SHARE)
         with self._claim(key, cancelled):
             with self._changed:
                 self.shrink(limit_bytes)  # a reload may have lowered the limit

@@ -95,7 +95,7 @@ class Ending(msgspec.Struct, frozen=True):
 
 
 Wait = Callable[[threading.Event], None]
-"""Blocks a thread until a launch may go on, or until the event cancels the launch."""
+"""Blocks a thread until a launch may go on, or until the event cancels the launch. Raises IsolatorError."""
 
 
 class IsolatorContext(Protocol):

@@ -177,7 +177,7 @@ class ProcessContainerizer:
 
     def _prepare_slowly(self, message: LaunchContainer, sandbox: Sandbox) -> None:
         container = self._containers[message.container_id]
-        if self._preparation.is_slow(message):  # a wait for disk space alone is short, and must refuse no launch
+        if self._preparation.is_slow(message):  # a wait for disk space alone must refuse no launch
             if is_full_for(message.team, len(self._preparing), MAX_PREPARING, self._preparing.values()):
                 raise NotPrepared("fetch", f"{len(self._preparing)} containers wait for their files already")
             self._preparing[container] = message.team

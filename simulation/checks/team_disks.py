@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.actors.agent_parts.disk_pressure import DISK
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import DiskShortage, KillContainer
+from mesos_actor.protocol.messages.containers import DiskShortage, KillContainer, TolerateShortage
 from mesos_actor.simulation.checks.base import ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
@@ -14,7 +14,8 @@ MAX_REPORTS = 20
 
 
 class RequestedDiskIsFree(ClusterInvariant):
-    """An agent soon has room for all requests that fit on its disk, and terminates no container within its request."""
+    """An agent soon has room for all requests that fit on its disk, and terminates no container within its request.
+    One that has left room for its teams lets no task run without its own."""
 
     name = "requested-disk-is-free"
     looks_at = (DiskShortage,)
@@ -25,6 +26,7 @@ class RequestedDiskIsFree(ClusterInvariant):
         self._reports: dict[str, int] = {}
         self._broken = ""
         sim.world.listen(KillContainer, self._killed)
+        sim.world.listen(TolerateShortage, self._tolerated)
 
     def look(self, event: Event) -> None:
         if event.sender != DISK:  # the agent ignores it too
@@ -43,6 +45,13 @@ class RequestedDiskIsFree(ClusterInvariant):
     def finish(self) -> None:
         if self._broken:
             self.fail(self._broken)
+
+    def _tolerated(self, host: str, message: Message) -> None:
+        assert isinstance(message, TolerateShortage)
+        if message.is_tolerated and (agent := self.agent_on(host)) is not None and (room := agent.settings.disk_room):
+            access = agent.actor.workload.access
+            if access.has_rivals and room.spare_bytes >= access.host_team_count * room.team_bytes:
+                self._broken = f"{host} has room for its teams, and tolerates a shortage"
 
     def _killed(self, host: str, message: Message) -> None:
         assert isinstance(message, KillContainer)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.disk.exemption import within_quotas
 from mesos_actor.isolation.disk.image import mount_image
 from mesos_actor.isolation.disk.isolator import DiskIsolator
+from mesos_actor.isolation.disk.ledger import CLOSED, space_of
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
 from mesos_actor.isolation.disk.quota import ProjectQuotas, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
@@ -105,7 +107,7 @@ def ext4(_only_in_the_machine: None, tmp_path: Path) -> Iterator[Path]:
     with (memory / "disk").open("wb") as file:
         file.truncate(96 * MIB)
     quota = ["-O", "project,quota", "-E", "quotatype=prjquota"]
-    subprocess.run(["mkfs.ext4", "-q", *quota, str(memory / "disk")], check=True)
+    subprocess.run(["mkfs.ext4", "-q", "-i16384", *quota, str(memory / "disk")], check=True)
     for module in ("loop", "ext4", "quota_v2", "quota_tree"):
         subprocess.run(["modprobe", module], check=False)
     subprocess.run(["mount", "-o", "loop,prjquota", str(memory / "disk"), str(place)], check=True)
@@ -198,6 +200,19 @@ def test_a_volume_cannot_be_filled_beyond_its_project_quota_until_it_is_grown(ex
         assert not port._tend(TendVolume("limit", volume, 0, limits_files)).error
         done = subprocess.run(["sh", "-c", "rm -f file; seq 2600 | xargs touch"], cwd=path, user=65534, check=False)
         assert bool(done.returncode) == limits_files
+
+
+def test_a_volume_has_its_share_of_the_inodes_until_it_is_destroyed(ext4: Path) -> None:
+    port, volume = VolumesPort(ext4), VolumeDirectory("eng", "v", "0a")
+    for action in ("create", "limit", "limit"):
+        assert not port._tend(TendVolume(action, volume, 40 * MIB, True)).error
+    with closing(ProjectQuotas(str(directory_of(ext4, volume)))) as quotas:
+        (size_bytes, inodes), space = quotas.both_limits(quotas.project()), space_of(ext4)
+        assert inodes / space.inodes == pytest.approx(size_bytes / space.size_bytes, rel=0.01)
+
+        port._close_quota(volume)
+
+        assert quotas.both_limits(quotas.project()) == CLOSED
 
 
 def test_root_keeps_to_a_quota_only_when_it_asks_to(ext4: Path) -> None:

@@ -14,9 +14,10 @@ from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.disk.ledger import DiskLedger
 from mesos_actor.isolation.disk.limit import FIRST_VOLUME_PROJECT
-from mesos_actor.isolation.pipeline.isolator import Wait
+from mesos_actor.isolation.pipeline.isolator import IsolatorError, Wait
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import Command, GroupVolume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.disk.test_isolator import FRAMEWORK, MIB, Bench, PretendedQuotas, PretendedSchedule
@@ -120,6 +121,33 @@ def test_a_launch_waits_until_room_is_made(disk: Disk, monkeypatch: pytest.Monke
     waiter.join(5)
 
     assert (waiter.is_alive(), disk.room_mib("ads"), disk.admit("web", 100)) == (False, 510, None)
+
+
+def test_a_launch_never_starts_without_its_room_or_that_of_its_volumes(
+    disk: Disk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("MAX_WAIT_S", "MAX_LOAN_WAIT_S"):
+        monkeypatch.setattr(ledger, name, 0)
+    disk.admit("lab", 700)
+    disk.write("lab", 700)
+    disk.end("lab")
+    (volume := disk.work_dir / "volumes/roles/lab/v.1").mkdir(parents=True)
+    disk.kernel.set_limit(FIRST_VOLUME_PROJECT + volume.stat().st_ino, 400 * MIB)
+    bound = BoundVolume(VolumeDirectory("lab", "v", "1"), "v", False, False)
+    waits = [disk.admit("ads", 500), disk.admit("lab2", 1, has_default_disk=True, volumes=(bound,))]
+    without_request = disk.admit("web", 1, has_default_disk=True)
+    assert without_request is not None
+    without_request(threading.Event())
+
+    for wait in waits:
+        assert wait is not None
+        with pytest.raises(IsolatorError, match="could not make room") as raised:
+            wait(threading.Event())
+        assert raised.value.reason == "full"
+    disk.write("lab", -700)
+    disk.ledger.balance()
+    for wait in filter(None, waits):
+        wait(threading.Event())
 
 
 def test_a_task_without_a_request_can_write_while_a_launch_waits(disk: Disk) -> None:

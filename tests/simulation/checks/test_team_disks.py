@@ -7,8 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from mesos_actor.actors.agent_parts import disk_shortages
+from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.access import ChangeAccess
-from mesos_actor.protocol.messages.containers import CollectGarbage, LaunchContainer
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import CollectGarbage, LaunchContainer, TolerateShortage
+from mesos_actor.protocol.messages.values import DiskRoom
 from mesos_actor.simulation.cluster.agents import DISK_BYTES
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
@@ -24,8 +27,9 @@ def runs(launch: LaunchContainer) -> Run:
     return Run(duration_us=1_000 if size_bytes == launch.requested_disk_bytes else None, written_bytes=size_bytes)
 
 
-def teams() -> SimCluster:
-    sim = cluster(agents=1, resources=f"cpus:8;mem:1024;disk:{(DISK_BYTES - 5 * GIB) >> 20}", runs=runs)
+def teams(room: DiskRoom | None = None) -> SimCluster:
+    resources = f"cpus:8;mem:1024;disk:{(DISK_BYTES - 5 * GIB) >> 20}"
+    sim = cluster(agents=1, resources=resources, runs=runs, agent={"disk_room": room})
     sim.agents[0].has_project_quotas = True
     rules = tuple(rule(name, roles=name, users=":agent") for name in ("lab", "web", "ads"))
     sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules))
@@ -56,9 +60,21 @@ def the_largest_teams_tasks_without_a_request_go() -> None:
     assert sizes_after_a_request(sim) == [6, 6, 6, 6, 11, 20]
 
 
+def data_that_stays_is_tolerated_only_without_room() -> None:
+    told: list[Message] = []
+    for spare_bytes in (3 * GIB, 3 * GIB - 1):
+        sim = teams(DiskRoom(spare_bytes, GIB))
+        sim.world.listen(TolerateShortage, lambda _, message: told.append(message))
+        sim.agents[0].survivors.written_bytes[ContainerId("a-destroyed-volume")] = 50 * GIB
+        submit(sim, 1, 20, "ads", by="ads", disk=60 * 1024)
+        sim.run(2)
+        assert told.pop() == TolerateShortage(spare_bytes < 3 * GIB)
+
+
 PLANTED: list[tuple[Callable[[], None], str, object]] = [
     (the_largest_teams_sandboxes_go, "replace", lambda *_, **__: CollectGarbage(1 << 40)),
     (the_largest_teams_tasks_without_a_request_go, "over_requests", lambda sizes, *_: sizes),
+    (data_that_stays_is_tolerated_only_without_room, "may_tolerate", lambda *_: True),
 ]
 
 

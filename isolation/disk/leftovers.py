@@ -17,7 +17,10 @@ from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas, QuotaErr
 
 _DIRECTORY = "leftovers"
 _CLOSED_BYTES = UNIT_BYTES
-"""A leftover's limit. It stops further writes, and tells a leftover from a new project with the same id."""
+"""A leftover's limit. It stops further writes. With no limit on files, it tells a leftover from a new project with the
+same id."""
+_MAX_BLOCK_BYTES = 64 << 10
+"""XFS rounds a limit up to a block."""
 
 
 def remove_project(work_dir: Path, path: Path, remove: Callable[[Path], bool]) -> bool:
@@ -32,6 +35,7 @@ def remove_project(work_dir: Path, path: Path, remove: Callable[[Path], bool]) -
         return False
     if project >= TEAM_PROJECTS.start and found.st_dev == work_dir.stat().st_dev:  # volumes' ids are above them
         with contextlib.closing(ProjectQuotas(str(work_dir))) as quotas:
+            quotas.finish_removals(project)
             if quotas.used_inodes(project):
                 quotas.set_limit(project, _CLOSED_BYTES)
                 (work_dir / _DIRECTORY).mkdir(mode=0o700, exist_ok=True)
@@ -52,7 +56,8 @@ def leftover_bytes(work_dir: Path) -> Counter[int]:
     with contextlib.closing(quotas):
         for record in (work_dir / _DIRECTORY).iterdir():
             project = int(record.name)
-            if quotas.limit_bytes(project) == _CLOSED_BYTES and (size_bytes := charge_of(quotas, project)):
+            limit_bytes, limit_inodes = quotas.both_limits(project)
+            if 0 < limit_bytes <= _MAX_BLOCK_BYTES and not limit_inodes and (size_bytes := charge_of(quotas, project)):
                 sizes_bytes[int(record.readlink().name)] += size_bytes
             else:
                 record.unlink()

@@ -31,6 +31,10 @@ _GET_XATTR, _SET_XATTR = 0x801C581F, 0x401C5820
 _FSXATTR = struct.Struct("=5I8x")
 """struct fsxattr: flags, two sizes, project, one size more."""
 _INHERIT = 0x200
+_FREE_EOFBLOCKS = 0x8080583A
+_EOFBLOCKS = struct.Struct("=5I108x")
+"""struct xfs_fs_eofblocks: version, flags, user, group, project."""
+_BY_PROJECT = 8
 _XFS_MAGIC = 0x58465342
 _STATFS_LONGS = 32
 """More than struct statfs has. Its first field is the file system's type."""
@@ -73,6 +77,12 @@ class ProjectQuotas:
         units = -(-limit_bytes // UNIT_BYTES)
         limits = _DQBLK.pack(units, 0, 0, limit_inodes, 0, 0, 0, 0, _BLOCK_LIMITS | _INODE_LIMITS)
         self._quotactl(_Q_SETQUOTA, project, ctypes.create_string_buffer(limits, _DQBLK.size))
+
+    def finish_removals(self, project: int) -> None:
+        """Wait until the project's removed files are freed, unless they are open. XFS frees them in the background.
+        Raises OSError. (fs/xfs/xfs_icache.c `xfs_blockgc_free_space`)"""
+        if self.used_inodes(project) and is_xfs(Path(self._path)):
+            fcntl.ioctl(self._descriptor, _FREE_EOFBLOCKS, _EOFBLOCKS.pack(1, _BY_PROJECT, 0, 0, project))
 
     def used_inodes(self, project: int) -> int:
         """The number of the project's files, also deleted ones that are open. Raises OSError."""

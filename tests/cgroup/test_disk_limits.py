@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +16,14 @@ from mesos_actor.isolation.disk.exemption import within_quotas
 from mesos_actor.isolation.disk.image import mount_image
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.disk.ledger import CLOSED, space_of
+from mesos_actor.isolation.disk.leftovers import leftover_bytes, remove_project
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
+from mesos_actor.isolation.disk.projects import DiskProjects
 from mesos_actor.isolation.disk.quota import ProjectQuotas, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
 from mesos_actor.isolation.linux import LinuxContainerizer
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
+from mesos_actor.isolation.removal import remove_tree
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import (
@@ -225,6 +229,28 @@ def test_root_keeps_to_a_quota_only_when_it_asks_to(ext4: Path) -> None:
         file.write_bytes(bytes(2 * MIB))
 
     assert file.write_bytes(bytes(2 * MIB)) == 2 * MIB
+
+
+@pytest.mark.usefixtures("_only_in_the_machine")
+def test_on_xfs_a_removed_sandbox_is_freed_at_once_or_counts_as_a_leftover(tmp_path: Path) -> None:
+    (work := tmp_path / "xfs").mkdir()
+    script = "modprobe -a loop xfs; truncate -s 300M disk && mkfs.xfs -q disk && mount -o loop,prjquota disk xfs"
+    subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True)
+    with ExitStack() as stack:
+        stack.callback(subprocess.run, ["umount", "-l", str(work)], check=True)
+        projects = stack.enter_context(closing(DiskProjects(ProjectQuotas(str(work)))))
+        for is_open in (False, True):
+            (sandbox := work / f"open-{is_open}").mkdir()
+            projects.give_to_team(str(sandbox))
+            file = stack.enter_context((sandbox / "file").open("wb"))
+            for piece in range(2_048):  # many extents take long to free
+                os.posix_fallocate(file.fileno(), piece << 15, 1 << 14)
+            if not is_open:
+                file.close()
+
+            assert remove_project(work, sandbox, remove_tree)
+
+            assert leftover_bytes(work).total() // MIB == 32 * is_open
 
 
 @pytest.mark.usefixtures("_only_in_the_machine")

@@ -147,8 +147,6 @@ class Preparation:
             if cancelled.is_set():
                 raise NotPrepared("fetch", "cancelled")
             return self.contribution(launch, sandbox, cancelled)
-        except IsolatorError as error:
-            raise NotPrepared(error.reason, error.text) from None
         except FetchError as error:
             raise NotPrepared("fetch-full" if error.full else "fetch", str(error)) from None
         except CommandError as error:

@@ -7,7 +7,7 @@ import os
 from collections.abc import Collection
 from pathlib import Path
 
-from mesos_actor.isolation.disk.quota import why_no_quotas
+from mesos_actor.isolation.disk.quota import allocates_ahead, why_no_quotas
 from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.rules import SOURCE_PORTS
 from mesos_actor.isolation.privacy.plan import can_fix_projects
@@ -44,6 +44,7 @@ def unenforced(
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",
         "project-quotas": not can_fix_projects() or any(map(why_no_quotas, disks)),
+        "xfs-allocsize": any(map(allocates_ahead, disks)),
         "pid-max": _setting(sysctl / "kernel/pid_max") < needed_pids,
         "pty-max": _setting(sysctl / "kernel/pty/max") - _setting(sysctl / "kernel/pty/reserve") < needed_terminals,
         "aio-max": _setting(sysctl / "fs/aio-max-nr") < resources.mem_bytes() // AIO_EVENT_BYTES,

@@ -38,6 +38,7 @@ UNENFORCED = {
     "root": "not run by root, so all teams have one Unix user",
     "cgroups": "no cgroups, so a task can take all memory and processors; see `start --check` there",
     "project-quotas": "no project quotas, so a task can fill the disk; start the agent with --disk-image SIZE",
+    "xfs-allocsize": "XFS allocates ahead, so a task within its `disk` can be terminated; mount it with allocsize=64k",
     "pid-max": "kernel.pid_max is low, so a team can take all process ids; set it to 4194304 and restart the agent",
     "pty-max": "kernel.pty.max is low, so a team can take all terminals; set it to 1048576 and restart the agent",
     "aio-max": "fs.aio-max-nr is low, so a task can take all of it; set it to 1099511627776 and restart the agent",
@@ -121,7 +122,8 @@ def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
 
 
 def _lacks_of(agent: Mapping[str, Any], teams: int) -> Iterator[str]:
-    yield from (UNENFORCED.get(name, name) for name in agent.get("unenforced", ()))
+    names: list[str] = agent.get("unenforced", [])
+    yield from (UNENFORCED.get(name, name) for name in names)
     if "disk_room" in agent and (missing_bytes := msgspec.convert(agent["disk_room"], DiskRoom).missing_bytes(teams)):
         yield NO_DISK_ROOM.format(teams=teams, size_mib=-(-missing_bytes // MIB))
 

@@ -137,6 +137,16 @@ def is_xfs(path: Path) -> bool:
     return bool(found[0] == _XFS_MAGIC)
 
 
+def allocates_ahead(path: Path) -> bool:
+    """Whether `path` is on an XFS that gives a growing file up to twice its size, which counts as used for minutes.
+    Raises OSError."""
+    if not is_xfs(path):
+        return False
+    device = path.stat().st_dev
+    mounts = (line.split() for line in Path("/proc/self/mountinfo").read_text(errors="replace").splitlines())
+    return not any(one[2] == f"{os.major(device)}:{os.minor(device)}" and "allocsize=" in one[-1] for one in mounts)
+
+
 def _attributes(descriptor: int) -> tuple[int, ...]:
     return _FSXATTR.unpack(fcntl.ioctl(descriptor, _GET_XATTR, bytes(_FSXATTR.size)))
 

@@ -19,7 +19,7 @@ from mesos_actor.isolation.disk.ledger import CLOSED, space_of
 from mesos_actor.isolation.disk.leftovers import leftover_bytes, remove_project
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
 from mesos_actor.isolation.disk.projects import DiskProjects
-from mesos_actor.isolation.disk.quota import ProjectQuotas, why_no_quotas
+from mesos_actor.isolation.disk.quota import ProjectQuotas, allocates_ahead, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
 from mesos_actor.isolation.linux import LinuxContainerizer
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
@@ -238,6 +238,7 @@ def test_on_xfs_a_removed_sandbox_is_freed_at_once_or_counts_as_a_leftover(tmp_p
     subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True)
     with ExitStack() as stack:
         stack.callback(subprocess.run, ["umount", "-l", str(work)], check=True)
+        assert allocates_ahead(work) and not allocates_ahead(tmp_path)
         projects = stack.enter_context(closing(DiskProjects(ProjectQuotas(str(work)))))
         for is_open in (False, True):
             (sandbox := work / f"open-{is_open}").mkdir()

@@ -11,13 +11,11 @@ from mesos_actor.actors.master_parts.reconciliation import MAX_QUESTIONS
 from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Accept, Reconcile
+from mesos_actor.protocol.messages.scheduler import Reconcile
 from mesos_actor.protocol.messages.values import Launch
 
 MAX_WAITING = 10_000
 """Messages of one framework that may wait; one more is refused as `full`."""
-MAX_LONG = 4
-"""Limit on large accepts in progress per framework: each may have the maximum message size."""
 MAX_PRINCIPAL_BYTES = 64 << 20
 """Limit on the estimated memory of the waiting messages of all frameworks of a team: about 45,000 small command tasks.
 One message may exceed it."""
@@ -76,9 +74,7 @@ class Postponed:
 
     def has_room(self, framework: FrameworkId, team: str) -> bool:
         """Whether one more long accept of this framework may begin. If so, `put` takes its rest."""
-        queue = self._queues.get(framework) or _Queue(team)
-        accepts = sum(isinstance(message, Accept) for message, _ in queue.messages)
-        return accepts < MAX_LONG and not self._is_full(queue)
+        return not self._is_full(self._queues.get(framework) or _Queue(team))
 
     def _is_full(self, queue: _Queue) -> bool:
         return len(queue.messages) >= MAX_WAITING or self._costs_bytes[queue.team] >= MAX_PRINCIPAL_BYTES

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts import portions as master_portions
+from mesos_actor.actors.master_parts import postponed
 from mesos_actor.actors.master_parts.launches import TASKS_PER_TURN
 from mesos_actor.actors.master_parts.offers import DECLINES_PER_TURN
-from mesos_actor.actors.master_parts.postponed import MAX_LONG
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.agents import (
     KillTask,
@@ -131,11 +131,27 @@ def test_an_accept_without_an_offer_is_answered_in_portions_too() -> None:
     assert len(world.take(F, Update)) == MANY - TASKS_PER_TURN
 
 
-def test_only_so_many_long_accepts_may_be_under_way() -> None:
+def test_long_accepts_on_many_agents_at_once_all_launch() -> None:
+    world = World()
+    for number in range(8):
+        world.agent(f"a{number}")
+    framework = world.framework()
+
+    for offer in world.offers():
+        tasks = tuple(task(f"{offer.hostname}-{number}", SMALL) for number in range(TASKS_PER_TURN + 1))
+        one_turn(world, Accept(framework, (offer.offer_id,), (Launch(tasks),)))
+    world.advance(100)
+
+    assert not world.take(F, Refused)
+    assert len(world.master.led.cluster.frameworks[framework].tasks) == 8 * (TASKS_PER_TURN + 1)
+
+
+def test_long_accepts_that_are_under_way_have_a_limit_on_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(postponed, "MAX_PRINCIPAL_BYTES", 10_000)
     world, framework, accept = holding()
     void = Accept(framework, (), accept.operations)
 
-    for _ in range(MAX_LONG + 1):
+    for _ in range(2):
         one_turn(world, void)
 
     refused = world.one(F, Refused)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import heapq
+import itertools
 import random
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -46,8 +48,9 @@ class Process(ActorSystem):
         """Whether an actor has stopped permanently; it may have been the last one."""
         #: actor -> the number of the last batch it wrote
         self._last_batch: dict[str, int] = {}
-        #: (batch, cell, cause, to, message): sent once that batch is synced
-        self._held: list[tuple[int, Cell, str, Address, Message]] = []
+        #: a heap of (batch, number, cell, cause, to, message): sent by number once that batch is synced
+        self._held: list[tuple[int, int, Cell, str, Address, Message]] = []
+        self._held_numbers = itertools.count()
         #: whether something is to be synced when the disk has room
         self._waits_for_room = False
         #: local messages on their way
@@ -215,7 +218,9 @@ class Process(ActorSystem):
         self.send_from(cell.spec.name, cell.address, cause, to, message)
 
     def _hold(self, cell: Cell, cause: str, to: Address, message: Message) -> None:
-        self._held.append((self._last_batch[cell.spec.name], cell, cause, to, message))
+        heapq.heappush(
+            self._held, (self._last_batch[cell.spec.name], next(self._held_numbers), cell, cause, to, message)
+        )
 
     # -- the disk -------------------------------------------------------------------------------------------------
 
@@ -277,12 +282,11 @@ class Process(ActorSystem):
         for cell in self.cells.values():
             if cell.holding and self._last_batch[cell.spec.name] <= batch:
                 cell.holding = False
-        held, self._held = self._held, []
-        for item in held:
-            if item[0] <= batch:
-                self._route(*item[1:])
-            else:
-                self._held.append(item)
+        due = []
+        while self._held and self._held[0][0] <= batch:
+            due.append(heapq.heappop(self._held)[1:])
+        for item in sorted(due):
+            self._route(*item[1:])
         self._finish()
 
     # -- what ActorSystem leaves open ----------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ The command is not process 1, because the kernel drops signals for which process
 ignore SIGTERM. The waiter does not forward signals from the launcher, which already signals the whole process tree. The
 waiter and init keep only CAP_KILL and cannot be traced. If the waiter dies, the kernel kills init and thus the whole
 container. If the container has a stop signal, the launcher sends SIGTERM only to the waiter, which translates it.
+The loops of both are in helpers.py.
 
 Standard library only. Raises SpawnError. Kernel documents: namespaces(7), pid_namespaces(7), user_namespaces(7).
 """
@@ -19,7 +20,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import resource
 import select
 import signal
 import socket
@@ -28,6 +28,7 @@ from collections.abc import Callable, Sequence
 from typing import NoReturn
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.confinement.helpers import FAILED, PASSED_ON, be_init, be_waiter
 from mesos_actor.isolation.launcher.spawn import SpawnError
 
 KINDS = {
@@ -39,22 +40,10 @@ KINDS = {
     "net": linux_calls.CLONE_NEWNET,
     "cgroup": linux_calls.CLONE_NEWCGROUP,
 }
-PASSED_ON = (
-    signal.SIGHUP,
-    signal.SIGINT,
-    signal.SIGQUIT,
-    signal.SIGUSR1,
-    signal.SIGUSR2,
-    signal.SIGTERM,
-    signal.SIGCONT,
-    signal.SIGWINCH,
-)
-_SETUP_FAILED = 127
 _CAP_KILL = 1 << 5
 _SIOCGIFFLAGS, _SIOCSIFFLAGS, _IFF_UP = 0x8913, 0x8914, 0x1
 _MAX_DESCRIPTORS = 1 << 30
 _CREDENTIALS = struct.Struct("3i")
-_STATUS = struct.Struct("i")
 _HERE = b"the command is here"
 
 
@@ -190,8 +179,6 @@ class Family:
         self._stop_signal = stop_signal
         self._waiters_end, self._inits_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._waiters_end.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        #: The last message from inside.
-        self._told = b""
 
     def become_init(self, launcher: int) -> None:
         """Return in the new process 1. The caller stays behind as the waiter and never returns."""
@@ -207,7 +194,7 @@ class Family:
         poll = select.poll()
         poll.register(self._inits_end, 0)
         if poll.poll(0):
-            os._exit(_SETUP_FAILED)  # the waiter has already died, so no parent-death signal will arrive
+            os._exit(FAILED)  # the waiter has already died, so no parent-death signal will arrive
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
     def become_command(self, confine_init: Callable[[], None]) -> None:
@@ -224,65 +211,32 @@ class Family:
         os.setsid()
 
     def _reap(self, command: int, confine_init: Callable[[], None]) -> NoReturn:
-        exit_code = _SETUP_FAILED
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM,))  # stays pending instead of being dropped
             _stand_aside("mesos-init", self._inits_end)
             confine_init()
-            while True:
-                pid, status = os.waitpid(-1, 0)
-                if pid == command:
-                    break
-            self._inits_end.send(_STATUS.pack(status))
-            exit_code = 0
-            term = signal.sigtimedwait((signal.SIGTERM,), 0)
-            if term is not None and term.si_pid == 0:  # sent from outside the namespace
-                with contextlib.suppress(ChildProcessError):
-                    while True:
-                        os.wait()
+            be_init(command, self._inits_end.fileno())
         finally:
-            os._exit(exit_code)  # the kernel then kills all processes in this namespace
+            os._exit(FAILED)
 
     def _wait(self, init: int, launcher: int) -> NoReturn:
-        status = _SETUP_FAILED << 8
         try:
             self._inits_end.close()
             _stand_aside("mesos-waiter", self._waiters_end)
-            command = self._command()
-            while True:
-                info = signal.sigwaitinfo((*PASSED_ON, signal.SIGCHLD))
-                if info.si_signo == signal.SIGCHLD:
-                    pid, init_status = os.waitpid(init, os.WNOHANG)
-                    if pid:
-                        status = self._status(init_status)
-                        break
-                    continue
-                translated = self._stop_signal if info.si_signo == signal.SIGTERM else 0
-                if command is not None and (translated or info.si_pid != launcher):
-                    with contextlib.suppress(OSError):  # the command has just exited
-                        signal.pidfd_send_signal(command, translated or info.si_signo)
+            be_waiter(init, self._waiters_end.fileno(), self._command(), launcher, self._stop_signal)
         finally:
-            end_as(status)
+            os._exit(FAILED)
 
-    def _command(self) -> int | None:
-        """Wait for the command to start and return its pidfd; None if the setup failed."""
-        try:
-            self._told, ancillary, _, _ = self._waiters_end.recvmsg(64, socket.CMSG_SPACE(_CREDENTIALS.size))
+    def _command(self) -> int:
+        """Wait for the command to start and return its pidfd; -1 if the setup failed or the command has ended."""
+        told, ancillary, _, _ = self._waiters_end.recvmsg(64, socket.CMSG_SPACE(_CREDENTIALS.size), socket.MSG_PEEK)
+        if told == _HERE:  # otherwise nothing, or a status, which stays for the script
+            self._waiters_end.recv(64)
             for _, kind, data in ancillary:
-                if self._told == _HERE and kind == socket.SCM_CREDENTIALS:
-                    return os.pidfd_open(_CREDENTIALS.unpack(data)[0])
-        except OSError:
-            return None
-        return None
-
-    def _status(self, init_status: int) -> int:
-        """The command's wait status as reported by init, or init's own if it was killed before reporting."""
-        if self._told == _HERE:
-            with contextlib.suppress(OSError):
-                self._told = self._waiters_end.recv(64, socket.MSG_DONTWAIT)
-        if len(self._told) == _STATUS.size:
-            return int(_STATUS.unpack(self._told)[0])
-        return init_status
+                if kind == socket.SCM_CREDENTIALS:
+                    with contextlib.suppress(OSError):
+                        return os.pidfd_open(_CREDENTIALS.unpack(data)[0])
+        return -1
 
 
 def _stand_aside(name: str, kept: socket.socket) -> None:
@@ -305,16 +259,3 @@ def close_all_but(kept: int) -> None:
     """Close all descriptors except the standard streams and `kept`."""
     os.closerange(3, kept)
     os.closerange(kept + 1, _MAX_DESCRIPTORS)
-
-
-def end_as(status: int) -> NoReturn:
-    """End this process with the exit status or the signal of a wait status."""
-    if os.WIFSIGNALED(status):
-        number = os.WTERMSIG(status)
-        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # only the command should dump core
-        with contextlib.suppress(OSError, ValueError):
-            signal.signal(number, signal.SIG_DFL)
-        signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        os.kill(os.getpid(), number)
-        os._exit(128 + number)
-    os._exit(os.waitstatus_to_exitcode(status))

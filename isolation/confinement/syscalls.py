@@ -20,6 +20,7 @@ SYS_PIVOT_ROOT = 155 if _X86 else 41
 SYS_CAPSET = 126 if _X86 else 91
 SYS_BPF = 321 if _X86 else 280
 SYS_KEYCTL = 250 if _X86 else 219
+_SYS_SIGNALFD = 289 if _X86 else 74
 _SYS_SECCOMP = 317 if _X86 else 277
 _SYS_OPEN_TREE, _SYS_MOVE_MOUNT, _SYS_FSOPEN, _SYS_FSCONFIG, _SYS_FSMOUNT = 428, 429, 430, 431, 432
 _SYS_OPENAT2, _SYS_MOUNT_SETATTR = 437, 442
@@ -122,6 +123,11 @@ def prctl(option: int, second: int, third: int = 0) -> int:
 def set_name(name: str) -> None:
     """Set the process name shown by `ps`, truncated to 15 bytes."""
     _checked(_libc.prctl(ctypes.c_int(PR_SET_NAME), ctypes.c_char_p(name.encode()), *map(_argument, (0, 0, 0))))
+
+
+def signal_descriptor(signals: bytes) -> int:
+    """signalfd: a non-blocking descriptor from which the pending ones of this set of signals can be read."""
+    return syscall(_SYS_SIGNALFD, -1, signals, len(signals), os.O_NONBLOCK)
 
 
 # -- files and mounts ---------------------------------------------------------------

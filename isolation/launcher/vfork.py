@@ -20,11 +20,11 @@ from __future__ import annotations
 import ctypes
 import errno
 import functools
-import mmap
 import os
-import platform
 import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from mesos_actor.isolation.launcher import machine_code
 
 _CODE = bytes.fromhex(
     "53"  # push rbx
@@ -178,23 +178,6 @@ class _Strings:
 @functools.cache
 def _entry() -> Entry | None:
     """Load `_CODE` into executable memory; None if that is not possible."""
-    if platform.machine() != "x86_64" or ctypes.sizeof(ctypes.c_void_p) != 8:
-        return None
-    try:
-        memory = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
-    except OSError:
-        return None
-    memory.write(_CODE)
-    address = ctypes.addressof(ctypes.c_char.from_buffer(memory))
-    protect = ctypes.CDLL(None, use_errno=True).mprotect
-    protect.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
-    if protect(address, mmap.PAGESIZE, mmap.PROT_READ | mmap.PROT_EXEC):
-        return None  # for example, SELinux denies execmem
+    address = machine_code.load(_CODE)
     prototype = ctypes.PYFUNCTYPE(ctypes.c_long, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_void_p, ctypes.c_void_p)
-    entry: Entry = prototype(address)
-    _KEPT.append(memory)
-    return entry
-
-
-_KEPT: list[mmap.mmap] = []
-"""Keeps the memory of `_entry` mapped."""
+    return None if address is None else prototype(address)

@@ -30,8 +30,8 @@ Python process."""
 MAX_EXECUTOR_STRINGS = 2_000
 """The arguments, variables and URIs of a custom executor among several teams. Its agent encodes them for each task."""
 MEM_PER_STRING_BYTES, MEM_PER_CHARACTER_BYTES = 1_024, 32
-"""What a task must request for each argument, name and value of its command, and for each character in them. The
-processes beside a container keep a copy outside its limit, which then takes about a sixth of the request at most."""
+"""What a task must request for each argument, name and value of its command, and for each character in them. A
+starting task keeps the launcher's copy outside its limit, which then takes about a sixth of the request at most."""
 MAX_TASK_LABELS: Final = 100
 """Each label adds to the time of a request for an agent's state, also after its task has ended."""
 MAX_DISCOVERY_ITEMS: Final = 200

@@ -1,0 +1,106 @@
+"""The processes beside a container, run by machine code and by Python. This process is their launcher."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesos_actor.isolation.confinement.helpers import INPUT
+from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, kill_descendants
+from tests.cluster.real_cluster import until
+
+CHILD = """
+import json, os, signal, sys, threading
+from mesos_actor.isolation.launcher import machine_code
+if sys.argv[1] == "python":
+    machine_code.load = lambda code: None
+from mesos_actor.isolation.confinement import entry
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+threading.Thread().start()  # the C library now has signal handlers
+while len(os.listdir("/proc/self/task")) > 1:
+    os.sched_yield()
+entry.enter(json.loads(sys.argv[2]))
+os.execv("/bin/sh", ["sh", "-c", sys.argv[3]])
+"""
+TIMEOUT_S = 60
+Start = Callable[..., "subprocess.Popen[bytes]"]
+
+
+@pytest.fixture(params=["machine code", "python"])
+def engine(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture
+def start(engine: str, tmp_path: Path) -> Iterator[Start]:
+    """Starts a script in a pid namespace, and waits until it has written `ready`."""
+    if subprocess.call(["unshare", "-Urpf" if os.geteuid() else "-pf", "true"]):
+        pytest.skip("this host does not allow namespaces")
+    apart: dict[str, Any] = {"namespaces": ["pid"]}
+    if os.geteuid():
+        apart = {"namespaces": ["user", "pid"], "uid_map": [[0, os.geteuid(), 1]], "gid_map": [[0, os.getegid(), 1]]}
+    started: list[subprocess.Popen[bytes]] = []
+
+    def start(script: str, **fields: Any) -> subprocess.Popen[bytes]:
+        with (tmp_path / "out").open("wb") as out:
+            command = [sys.executable, "-c", CHILD, engine, json.dumps(apart | fields), script]
+            started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out))
+        until(lambda: b"ready" in (tmp_path / "out").read_bytes(), "the command runs")
+        return started[-1]
+
+    yield start
+    for process in started:
+        if process.poll() is None:
+            kill_descendants(process.pid)
+            process.kill()
+        process.wait()
+
+
+def resident_kib(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0])
+
+
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="the machine code is for x86-64")
+@pytest.mark.parametrize("engine", ["machine code"])
+def test_the_helpers_keep_none_of_the_launchers_memory(start: Start) -> None:
+    relay = start("kill -32 1; kill -33 1; echo ready; exec sleep 1000", terminal=True)
+    waiter, init, command = descendants_of(relay.pid)
+
+    until(lambda: max(map(resident_kib, (relay.pid, waiter, init))) <= 64, "their memory is freed")
+
+    os.kill(command, signal.SIGUSR2)
+    assert relay.wait(TIMEOUT_S) == -signal.SIGUSR2
+
+
+def test_a_terminal_passes_more_than_it_can_buffer_and_the_stop_signal(start: Start, tmp_path: Path) -> None:
+    typed = b"".join(b"%d," % number for number in range(20_000))
+    script = f"trap 'exit 9' USR1; stty raw -echo; echo ready; head -c {len(typed)} | dd bs=999 status=none; "
+    relay = start(script + "while :; do sleep 0.01; done", terminal=True, stop_signal=signal.SIGUSR1)
+
+    Path(f"/proc/{relay.pid}/fd/{INPUT}").write_bytes(typed)
+    until(lambda: (tmp_path / "out").read_bytes() == b"ready\n" + typed, "all input has come back")
+    relay.terminate()
+
+    assert relay.wait(TIMEOUT_S) == 9
+
+
+def test_only_others_signals_are_forwarded_and_a_kill_waits_for_all_processes(start: Start, tmp_path: Path) -> None:
+    slow = "(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.05; echo last) &"
+    waiter = start(f"trap 'echo HUP' HUP; trap 'exit 3' USR1; {slow} echo ready; while :; do sleep 0.01; done")
+    (init,) = children_of(waiter.pid)
+    until(lambda: Path(f"/proc/{init}/comm").read_text() == "mesos-init\n", "init has blocked SIGTERM")
+
+    waiter.send_signal(signal.SIGHUP)
+    os.kill(init, signal.SIGTERM)
+    subprocess.run(["sh", "-c", f"kill -USR1 {waiter.pid}"], check=True)
+
+    assert (waiter.wait(TIMEOUT_S), (tmp_path / "out").read_text()) == (3, "ready\nlast\n")

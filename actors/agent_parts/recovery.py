@@ -163,7 +163,7 @@ class Recovery:
         found = {container.container_id: container for container in message.containers}
         for container_id, entry in list(self._workload.containers.items()):
             fate = found.get(container_id)
-            entry.pid = 0 if fate is None else fate.pid
+            self._workload.set_pid(entry, 0 if fate is None else fate.pid)
             if isinstance(entry, Executor):
                 self._recover_executor(ctx, entry, fate)
             elif fate is None:

@@ -291,7 +291,7 @@ class Tasks:
         command = run.task.command if isinstance(run, TaskRun) else run.info.command
         if command is not None and command.uris and not run.pid:
             self._workload.counters.task_fetches_succeeded += 1
-        run.pid = message.pid
+        self._workload.set_pid(run, message.pid)
         if isinstance(run, TaskRun):
             self.running(ctx, run)
 

@@ -5,7 +5,7 @@ Bookkeeping only: no decisions and no effects.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain, islice
 
 from msgspec.structs import asdict, replace
@@ -313,6 +313,7 @@ class Workload:
         self.counters = Counters()
         self.run_count = 0
         self.executor_count = 0
+        self._executor_pids: dict[ContainerId, int] | None = None
         self.ended = EndedTasks(max_completed_tasks)
 
     def _owner_of(self, container_id: ContainerId) -> str:
@@ -372,6 +373,17 @@ class Workload:
         for framework in self.frameworks.values():
             yield from framework.executors.values()
 
+    def executor_pids(self) -> Mapping[ContainerId, int]:
+        """The `pid` of each executor. Returns the same object until an executor is added, started or removed."""
+        if self._executor_pids is None:
+            self._executor_pids = {one.container_id: one.pid for one in self.executors()}
+        return self._executor_pids
+
+    def set_pid(self, entry: TaskRun | Executor, pid: int) -> None:
+        entry.pid = pid
+        if isinstance(entry, Executor):
+            self._executor_pids = None
+
     def remove_framework(self, framework: HostedFramework) -> bool:
         """Move the framework to `former_frameworks`. Returns whether it was hosted."""
         if self.frameworks.pop(framework.framework_id, None) is None:
@@ -425,7 +437,9 @@ class Workload:
         framework.executors[executor.info.executor_id] = executor
         self.containers[executor.container_id] = executor
         self.executor_count += 1
+        self._executor_pids = None
 
     def remove_executor(self, framework: HostedFramework, executor: Executor) -> None:
         if framework.executors.pop(executor.info.executor_id, None) is not None:
             self.executor_count -= 1
+            self._executor_pids = None

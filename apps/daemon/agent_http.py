@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
@@ -101,8 +102,8 @@ class AgentHttp:
     def _team_of(self, principal: Principal) -> str:
         return "" if self._agent is None else timed_team(self._agent.workload, principal)
 
-    def _executors(self) -> dict[ContainerId, int]:
-        return {} if self._agent is None else {one.container_id: one.pid for one in self._agent.workload.executors()}
+    def _executors(self) -> Mapping[ContainerId, int]:
+        return {} if self._agent is None else self._agent.workload.executor_pids()
 
 
 def _host_of(endpoint: str) -> str:

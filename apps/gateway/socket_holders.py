@@ -12,7 +12,7 @@ import contextlib
 import ipaddress
 import os
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import islice
 from pathlib import Path
 from weakref import WeakKeyDictionary
@@ -33,14 +33,21 @@ Endpoints = tuple[tuple[str, int], tuple[str, int]]
 
 class SocketHolders:
     """`executors` returns the main process of each running executor, oldest first; 0 if it is not known yet.
-    `address_of` returns the address that only this started executor can use, or an empty one."""
+    It must return a new object after a change, and should not otherwise. `address_of` returns the address that only
+    this started executor can use, or an empty one."""
 
     def __init__(
-        self, executors: Callable[[], dict[ContainerId, int]], address_of: Callable[[ContainerId], str] = lambda _: ""
+        self,
+        executors: Callable[[], Mapping[ContainerId, int]],
+        address_of: Callable[[ContainerId], str] = lambda _: "",
     ) -> None:
         self.executors = executors
         self._address_of = address_of
+        #: The result of `executors` from which the next three were derived.
+        self._indexed: Mapping[ContainerId, int] = {}
         self._addresses: dict[ContainerId, str] = {}
+        self._by_address: dict[str, ContainerId] = {}
+        self._without_address: dict[ContainerId, int] = {}
         #: The connections that belong to executors.
         self.found: WeakKeyDictionary[HttpConnection, ContainerId] = WeakKeyDictionary()
         #: Open connections that are not authenticated yet, so at most accounts.MAX_STRANGERS; by their `_user_of`.
@@ -49,10 +56,8 @@ class SocketHolders:
 
     def search(self, connection: HttpConnection, then: Callable[[], None]) -> None:
         """Add the connection to `found` if it is an executor's, and call `then` in a later turn of the loop."""
-        known, host = self._addresses, connection.peer[0].removeprefix("::ffff:")
-        started = (name for name, pid in self.executors().items() if pid)
-        self._addresses = {name: known[name] if name in known else self._address_of(name) for name in started}
-        if holder := next((name for name, address in self._addresses.items() if address and address == host), None):
+        self._update_index()
+        if holder := self._by_address.get(connection.peer[0].removeprefix("::ffff:")):
             self.found[connection] = holder
             asyncio.get_running_loop().call_soon(then)
             return
@@ -65,11 +70,21 @@ class SocketHolders:
         """Drop a closed connection from the next search."""
         self._waiting.get(_user_of(connection), {}).pop(connection, None)
 
+    def _update_index(self) -> None:
+        if (executors := self.executors()) is self._indexed:
+            return
+        self._indexed, known = executors, self._addresses
+        started = (name for name, pid in executors.items() if pid)
+        self._addresses = {name: known[name] if name in known else self._address_of(name) for name in started}
+        self._by_address = {address: name for name, address in self._addresses.items() if address}
+        self._without_address = {name: pid for name, pid in executors.items() if not self._addresses.get(name)}
+
     async def _serve(self, user: int) -> None:
         try:
             while batch := self._waiting.pop(user, None):
                 cpu_s = 0.0
-                if executors := {name: pid for name, pid in self.executors().items() if not self._addresses.get(name)}:
+                self._update_index()
+                if executors := self._without_address:
                     connections = {_endpoints_of(one): one for one in batch if one.peer[0]}
                     holders, cpu_s = await asyncio.to_thread(_timed_search, connections, executors, user)
                     self.found.update({connections[endpoints]: holder for endpoints, holder in holders.items()})

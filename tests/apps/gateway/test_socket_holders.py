@@ -8,16 +8,19 @@ import os
 import socket
 import subprocess
 import threading
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from unittest.mock import Mock
 
 import pytest
 
+from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, Workload
 from mesos_actor.apps.gateway import socket_holders
 from mesos_actor.apps.gateway.agent_server import AgentServer
 from mesos_actor.apps.gateway.http_connection import HttpConnection
 from mesos_actor.apps.gateway.paced_input import InputTurns
 from mesos_actor.apps.gateway.socket_holders import Endpoints, SocketHolders, holders_of
-from mesos_actor.protocol.ids import ContainerId, Principal
+from mesos_actor.protocol.ids import ContainerId, ExecutorId, FrameworkId, Principal, Role
+from mesos_actor.protocol.messages.values import ExecutorInfo
 from tests.cluster.real_cluster import LIMIT_S
 
 
@@ -86,3 +89,31 @@ def test_an_executor_on_its_teams_network_is_known_without_a_search(monkeypatch:
         None,
     ]
     assert searched == [["on-host"]]
+
+
+def test_executors_are_walked_once_for_each_change_and_not_for_each_connection() -> None:
+    workload, walks = Workload(0), list[int]()
+    framework = workload.frameworks[FrameworkId("f")] = HostedFramework(FrameworkId("f"), Mock())
+    executor = Executor(framework.framework_id, Role("*"), ExecutorInfo(ExecutorId("e"), Mock()), ContainerId("c"))
+    holders = SocketHolders(workload.executor_pids, lambda _: "172.30.0.2")
+
+    async def holder() -> ContainerId | None:
+        connection, done = Mock(origin="", peer=("172.30.0.2", 1), here="10.0.0.1:1"), asyncio.Event()
+        index = holders._by_address
+        holders.search(connection, done.set)
+        await asyncio.wait_for(done.wait(), LIMIT_S)
+        walks.append(holders._by_address is not index)
+        return holders.found.get(connection)
+
+    found = [asyncio.run(holder())]
+    changes: tuple[Callable[[], None], ...] = (
+        lambda: workload.add_executor(framework, executor),
+        lambda: workload.set_pid(executor, 2),
+        lambda: None,
+        lambda: workload.remove_executor(framework, executor),
+    )
+    for change in changes:
+        change()
+        found.append(asyncio.run(holder()))
+
+    assert (found, walks) == ([None, None, "c", "c", None], [1, 1, 1, 0, 1])

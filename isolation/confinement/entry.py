@@ -49,7 +49,7 @@ import os
 from contextlib import ExitStack
 from typing import Any
 
-from mesos_actor.isolation.confinement import helpers, mounts, namespaces, privileges, terminal
+from mesos_actor.isolation.confinement import mounts, namespaces, privileges, terminal, wait_loops
 from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
 from mesos_actor.isolation.launcher.spawn import SpawnError
 from mesos_actor.isolation.privacy import hiding
@@ -65,7 +65,7 @@ KNOWN = frozenset(
 )
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
 
-helpers.scripts()  # in the launcher, so that its children share them
+wait_loops.scripts()  # in the launcher, so that its children share them
 
 
 def enter(fields: dict[str, Any]) -> None:

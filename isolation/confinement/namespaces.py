@@ -10,7 +10,7 @@ The command is not process 1, because the kernel drops signals for which process
 ignore SIGTERM. The waiter does not forward signals from the launcher, which already signals the whole process tree. The
 waiter and init keep only CAP_KILL and cannot be traced. If the waiter dies, the kernel kills init and thus the whole
 container. If the container has a stop signal, the launcher sends SIGTERM only to the waiter, which translates it.
-The loops of both are in helpers.py.
+The loops of both are in wait_loops.py.
 
 Standard library only. Raises SpawnError. Kernel documents: namespaces(7), pid_namespaces(7), user_namespaces(7).
 """
@@ -28,7 +28,7 @@ from collections.abc import Callable, Sequence
 from typing import NoReturn
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.confinement.helpers import FAILED, PASSED_ON, be_init, be_waiter
+from mesos_actor.isolation.confinement.wait_loops import FAILED, PASSED_ON, be_init, be_waiter
 from mesos_actor.isolation.launcher.spawn import SpawnError
 
 KINDS = {

@@ -2,7 +2,7 @@
 
 The relay appends the terminal's output to the file `stdout`, copies a pipe to the terminal's input, and exits with the
 command's status. It needs neither the agent nor the launcher. To attach a client, the agent opens the relay's
-descriptors INPUT and TERMINAL through /proc. Its loop is in helpers.py. Standard library only.
+descriptors INPUT and TERMINAL through /proc. Its loop is in wait_loops.py. Standard library only.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import signal
 import termios
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.confinement.helpers import FAILED, INPUT, OUTPUT, TERMINAL, be_relay
 from mesos_actor.isolation.confinement.namespaces import close_all_but
+from mesos_actor.isolation.confinement.wait_loops import FAILED, INPUT, OUTPUT, TERMINAL, be_relay
 
 FIRST_WINDOW = (24, 80)
 

@@ -10,7 +10,7 @@ import contextlib
 import os
 from collections.abc import Callable
 
-from mesos_actor.isolation.confinement.helpers import INPUT, TERMINAL
+from mesos_actor.isolation.confinement.wait_loops import INPUT, TERMINAL
 from mesos_actor.isolation.exec_sessions.streams import Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.output.files import STREAMS

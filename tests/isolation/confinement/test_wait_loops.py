@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.isolation.confinement.helpers import INPUT
+from mesos_actor.isolation.confinement.wait_loops import INPUT
 from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, kill_descendants
 from tests.cluster.real_cluster import until
 

@@ -12,6 +12,7 @@ from ssl import SSLContext
 from typing import Any
 
 from mesos_actor.apps.gateway.accounts import Accounts
+from mesos_actor.apps.gateway.driver_marks import save_first_packets
 from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.handshakes import Handshakes
 from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
@@ -90,6 +91,7 @@ class HttpServer:
                 f"http: {host}:{port} cannot be listened on: {error.strerror}; choose another port"
             ) from None
         limit_unsent(self._listening)
+        save_first_packets(self._listening)
         self._serve(self._listening)
 
     def _serve(self, listening: socket.socket) -> None:

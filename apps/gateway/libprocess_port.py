@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
+from mesos_actor.apps.gateway.driver_marks import UNKNOWN
 from mesos_actor.protocol.ids import Address, Principal, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import ClosePeer, PeerGone, PeerMessage
@@ -46,7 +47,8 @@ class Peer(asyncio.Protocol):
         host, _, port = self._name.rpartition("@")[2].rpartition(":")
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                await asyncio.get_running_loop().create_connection(lambda: self, host.strip("[]"), int(port))
+                connected = await _connect(host.strip("[]"), int(port), self._port.mark_of(self._name))
+                await asyncio.get_running_loop().create_connection(lambda: self, sock=connected)
         except OSError:
             self._port.lost(self._name, self)
 
@@ -97,10 +99,26 @@ class Peer(asyncio.Protocol):
             self._transport.abort()
 
 
-class LibprocessPort:
-    """Delivers each PeerMessage, connecting to the peer first if necessary. `actor` receives each PeerGone."""
+async def _connect(address: str, port: int, mark: int) -> socket.socket:
+    """Connect to an IP address. Only the first packet has the DSCP `mark`. Raises OSError."""
+    connection = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, proto=socket.IPPROTO_TCP)
+    try:
+        connection.setblocking(False)
+        connection.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, mark << 2)
+        await asyncio.get_running_loop().sock_connect(connection, (address, port))
+        connection.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, 0)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
 
-    def __init__(self, actor: Address = GATEWAY) -> None:
+
+class LibprocessPort:
+    """Delivers each PeerMessage, connecting to the peer first if necessary. `actor` receives each PeerGone. `mark_of`
+    is `DriverMarks.of`; an agent needs none, because it reaches its executors without a published port."""
+
+    def __init__(self, actor: Address = GATEWAY, mark_of: Callable[[str], int] = lambda _: UNKNOWN) -> None:
+        self.mark_of = mark_of
         self._actor = actor
         self._peers: dict[str, Peer] = {}
         self._closing: dict[Peer, None] = {}

@@ -83,7 +83,7 @@ class Gateway:
         runtime.meters.append(self._meter)
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: self._measure(runtime)))
-        runtime.add_port("libprocess", LibprocessPort())
+        runtime.add_port("libprocess", LibprocessPort(mark_of=self._server.marks.of))
         runtime.spawn("gateway", lambda: self._actor, restart="permanent")
         async with runtime:
             asyncio.get_running_loop().add_reader(sys.stdin, runtime.request_stop)

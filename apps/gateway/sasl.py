@@ -28,6 +28,7 @@ from mesos_actor.actors.gateway_parts.conversion.translation import Json
 from mesos_actor.actors.gateway_parts.subscriptions.native_drivers import PEER as DRIVER
 from mesos_actor.actors.gateway_parts.subscriptions.voices import LIBPROCESS, MAX_PORT
 from mesos_actor.apps.gateway.credentials import PROXY_HEADERS, SASL_SUFFIX, Credentials
+from mesos_actor.apps.gateway.driver_marks import DriverMarks
 from mesos_actor.apps.gateway.fair_queue import FairQueue
 from mesos_actor.apps.gateway.http_connection import HttpConnection, Request
 from mesos_actor.apps.gateway.http_server import HttpServer
@@ -58,6 +59,7 @@ class SaslServer(HttpServer):
     def __init__(self, credentials: Credentials, queue: FairQueue | None = None) -> None:
         super().__init__("", 0, self._principal_of, queue or FairQueue())
         self._secrets = credentials
+        self.marks = DriverMarks()
         #: At most one for each connection, so the limits on connections also bound the connections to drivers.
         self._pending: dict[HttpConnection, _Exchange] = {}
         #: The principal and the secret that each connection has proved.
@@ -104,19 +106,19 @@ class SaslServer(HttpServer):
             del drivers[gone], self._connection_of[gone]
             self._outlet.send(self.actor, gone)
 
-    def _note_driver(self, connection: HttpConnection, request: Request) -> None:
-        if request.principal and DRIVER.fullmatch(peer := request.headers.get("libprocess-from", "")):
-            gone = PeerGone(peer, request.principal)
-            if gone in self._connection_of:
-                del self._drivers[self._connection_of[gone]][gone]
-            self._connection_of[gone] = connection
-            self._drivers.setdefault(connection, {})[gone] = None
-            self._disconnect_drivers(connection, keep=MAX_DRIVERS)
+    def _note_driver(self, connection: HttpConnection, gone: PeerGone) -> None:
+        if gone in self._connection_of:
+            del self._drivers[self._connection_of[gone]][gone]
+        self._connection_of[gone] = connection
+        self._drivers.setdefault(connection, {})[gone] = None
+        self._disconnect_drivers(connection, keep=MAX_DRIVERS)
 
     def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
         if not request.target.startswith(PREFIX):
-            if connection in self._proved:
-                self._note_driver(connection, request)
+            if request.principal and DRIVER.fullmatch(driver := request.headers.get("libprocess-from", "")):
+                self.marks.note(connection, driver)
+                if connection in self._proved:
+                    self._note_driver(connection, PeerGone(driver, request.principal))
             super().dispatch(exchange, connection, request)
             return
         try:
@@ -138,7 +140,9 @@ class SaslServer(HttpServer):
             if self._attempts[connection.peer[0]] > MAX_ATTEMPTS and connection in self._attempted:
                 raise CallError(403, "Too many SASL attempts came from this address; retry in a few seconds")
             self._attempted.add(connection)
-            self._pending[connection] = _Exchange(self._peer_of(connection, request))
+            driver = self._peer_of(connection, request)
+            self.marks.note(connection, driver)
+            self._pending[connection] = _Exchange(driver)
             self._post(connection, "Mechanisms", {"mechanisms": [MECHANISM]})
         elif pending is None:
             raise CallError(403, "SASL did not begin on this connection; restart the scheduler while its master runs")

@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 
 import mesos_actor
+from mesos_actor.apps.gateway.driver_marks import save_first_packets
 from mesos_actor.apps.port_sharing.accepted import GATEWAY_SOCKET, opened_directory
 from mesos_actor.apps.port_sharing.relay import shared_counters
 from mesos_actor.runtime.logs import Log
@@ -181,4 +182,5 @@ def _listening(listen: str, settings: TransportSettings) -> socket.socket:
     ):
         found.setsockopt(socket.IPPROTO_TCP, option, value)
     limit_unsent(found)
+    save_first_packets(found)
     return found

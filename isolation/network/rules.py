@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator
 from mesos_actor.isolation.network.plan import Endpoint, Plan
 from mesos_actor.protocol.messages.values import PortMapping
 from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.validation.network import MAX_PORT, MAX_SEGMENT
+from mesos_actor.protocol.validation.network import MARKS, MAX_PORT
 
 NEW_CONNECTIONS_PER_S, NEW_CONNECTIONS_BURST = 5_000, 1_000
 """For one team on one host. The host tracks a closed connection for two minutes, in a table that all teams share."""
@@ -22,8 +22,6 @@ SOURCE_PORTS = (32_768, 60_999)
 one of them, because a client's packet to it would pass for the reply to a team's connection to that client."""
 MIN_SOURCE_PARTS = 4
 """SOURCE_PORTS is divided into at least this many parts, so that a new team finds an unused one."""
-MARKS = tuple(number << 2 | 0b11 for number in range(MAX_SEGMENT + 1))
-"""Each segment's DSCP. RFC 2474 leaves these values to local use, so clients outside the cluster do not send them."""
 _ONLY_OPENING = "\n    ct direction reply return\n    tcp flags & (syn | ack) != syn return"
 """The start of a chain that is only for a client's datagrams and a connection's first packet."""
 _UNMARKED = re.compile(b"\0+")

@@ -14,6 +14,8 @@ from mesos_actor.protocol.resources.bundle import Resources
 BRIDGE = "bridge"
 MAX_SEGMENT = 15
 """IP has 16 code points for local use (RFC 2474, pool 2), and containers without a segment need one too."""
+MARKS = tuple(number << 2 | 0b11 for number in range(MAX_SEGMENT + 1))
+"""Each segment's DSCP. RFC 2474 leaves these values to local use, so clients outside the cluster do not send them."""
 SEGMENTS = {"": 0, "open": 0} | {str(number): number for number in range(1, MAX_SEGMENT + 1)}
 """`AccessRule.segment` -> `LaunchContainer.segment`."""
 NETWORKS = ("host", BRIDGE, "own", "none")

@@ -23,7 +23,6 @@ from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint
-from mesos_actor.isolation.network.rules import MARKS
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
@@ -38,6 +37,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.network import MARKS
 from tests.isolation.benches import RealBench
 from tests.isolation.network.test_isolator import Log, of_team
 

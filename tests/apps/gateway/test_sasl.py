@@ -16,6 +16,7 @@ def test_above_the_limit_of_its_address_a_connection_has_one_attempt_until_the_n
     server, outlet = SaslServer(Credentials(tmp_path)), Mock()
     server.start(outlet)
     flooding, honest, elsewhere = (Mock(peer=(f"10.0.0.{host}", 1), here="m:1") for host in (1, 1, 2))
+    server.marks = Mock()
 
     def attempt(connection: Mock) -> Any:
         address = connection.peer[0]

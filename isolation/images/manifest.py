@@ -14,6 +14,8 @@ from mesos_actor.isolation.images.errors import ImageError
 
 MAX_JSON_BYTES = 4 << 20
 """Maximum size of a manifest, index or configuration (registries accept manifests up to 4 MiB)."""
+MAX_JSON_COMMAS = 100_000
+"""Bounds the values of such a document, because no other thread of the agent runs while it is decoded."""
 MAX_LAYERS = 127
 """Maximum layers per image, as in Docker. overlayfs allows 500."""
 MAX_INDEX_DEPTH = 4
@@ -105,6 +107,8 @@ def decoded(data: bytes, kind: type[T], what: str) -> T:
     """Decode the JSON `data` as `kind`. Raises ImageError."""
     if len(data) > MAX_JSON_BYTES:
         raise ImageError(f"{what}: more than {MAX_JSON_BYTES} bytes")
+    if data.count(b",") > MAX_JSON_COMMAS:
+        raise ImageError(f"{what}: more than {MAX_JSON_COMMAS} values")
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -58,7 +58,7 @@ LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
 
 _AGAIN = (408, 429, 500, 502, 503, 504)
 _REDIRECTS = (301, 302, 303, 307, 308)
-_PARAMETER = re.compile(r'(\w+)=(?:"([^"]*)"|([^\s,"]+))').finditer
+_PARAMETER = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,"]+))').finditer
 _ACCEPT = ", ".join((*MANIFESTS, *INDEXES))
 
 

@@ -22,7 +22,7 @@ from typing import IO, Any
 from mesos_actor.isolation.outlet import Outlet, connecting_from
 from mesos_actor.isolation.pipeline.helper_process import Failed, answer, order_of
 
-MAX_MEMORY_BYTES = 256 << 20
+MAX_MEMORY_BYTES = 64 << 20
 RETRY_PAUSES_S = (0.2, 2.0)
 """The pause before each repeat after a temporary failure."""
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
@@ -44,6 +44,16 @@ class _SchemeGuard(urllib.request.BaseHandler):
         if scheme not in self._allowed:
             raise Failed(f"the server redirects to a less secure protocol, {scheme}; name the final URL")
         self._allowed = {scheme, "https"}
+
+
+class _Redirects(urllib.request.HTTPRedirectHandler):
+    """Follows a redirect without reading its body, which urllib would keep in memory whole."""
+
+    def redirect_request(
+        self, req: urllib.request.Request, fp: IO[bytes], *rest: Any, **named: Any
+    ) -> urllib.request.Request | None:
+        fp.close()
+        return super().redirect_request(req, fp, *rest, **named)
 
 
 def refuse_loopback(proxy_ports: set[int], event: str, arguments: tuple[Any, ...]) -> None:
@@ -79,7 +89,7 @@ def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl
     file.truncate()
     request = urllib.request.Request(url, headers={"User-Agent": "mesos-actor"})
     try:
-        opener = urllib.request.build_opener(_SchemeGuard, urllib.request.HTTPSHandler(context=tls))
+        opener = urllib.request.build_opener(_SchemeGuard, _Redirects, urllib.request.HTTPSHandler(context=tls))
         with opener.open(request, timeout=stall_s) as response:
             while chunk := response.read1(_CHUNK_BYTES):
                 if file.tell() + len(chunk) + (response.length or 0) > max_bytes:

@@ -14,8 +14,9 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from mesos_actor.isolation.images.errors import Cancelled, ImageError
+from mesos_actor.isolation.images.manifest import decoded
 from mesos_actor.isolation.images.pull import provide
-from mesos_actor.isolation.images.registry import RegistryOptions, RegistrySource, credentials_of
+from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, credentials_of
 from mesos_actor.isolation.images.store import ImageStore, StoredImage
 from mesos_actor.isolation.pipeline.fetch import Reader
 from mesos_actor.protocol.messages.values import ContainerSpec
@@ -407,3 +408,16 @@ def test_a_teams_registry_cannot_send_the_agent_to_a_closed_address(
                 pull(**options)
             with other.accept()[0] as accepted:
                 assert accepted.recv(1) == b""
+
+
+def test_a_login_challenge_is_searched_once_for_each_word() -> None:
+    """A search from each letter of a long word would be quadratic, and holds the GIL."""
+    assert [found[1] for found in _PARAMETER('realm="r" word service=s')] == ["realm", "service"]
+    assert not list(_PARAMETER("word=x", 1))
+
+
+def test_a_document_with_very_many_values_is_refused_undecoded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.images.manifest.MAX_JSON_COMMAS", 2)
+    assert decoded(b"[1,2,3]", list[int], "it") == [1, 2, 3]
+    with pytest.raises(ImageError, match="more than 2 values"):
+        decoded(b"[1,2,3,", list[int], "it")

@@ -134,6 +134,12 @@ def test_a_repeat_starts_from_an_empty_file_and_follows_redirects(server: Server
     assert (file.getvalue(), server.paths) == (b"12345", ["/", "/", "/b"])
 
 
+def test_the_body_of_a_redirect_is_not_read(server: Server) -> None:
+    server.responses[:0] = [b"302 X\r\nLocation: /b\r\nContent-Length: 9\r\n\r\nshort"]
+    download_process.download(server.url, file := io.BytesIO(), 10, 120)
+    assert (file.getvalue(), server.paths) == (b"12345", ["/", "/b"])
+
+
 @pytest.mark.usefixtures("server")
 def test_a_silent_server_times_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(Failed, match="sent nothing"):

@@ -175,7 +175,7 @@ class RegistryPort:
         if known not in (None, self._key_fingerprint):
             raise StorageError(
                 f"registry: this cluster has the key {known or '(none)'}, and this master was given "
-                f"{self._key_fingerprint or '(none)'}; start it with the cluster's own --key-dir"
+                f"{self._key_fingerprint or '(none)'}; start it with the cluster's own --key-dir, or another --work-dir"
             )
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Annotated, Any
@@ -65,6 +66,7 @@ UNENFORCED = {
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""
 ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
 WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
+SHARED_USER = "tasks may run as root, as the agent or as another team's user; give each team its own with --users"
 NO_DISK_ROOM = (
     "the images of {teams} teams can take requested disk; declare a `disk` that is lower by {size_mib} MiB, or "
     "a lower team_images_max_bytes, which each team needs twice"
@@ -113,12 +115,21 @@ def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
     decided = {name for rule in table.rules if rule.segment for name in (rule.name, *rule.members)}
     if undecided := sorted(access.first_roles.keys() - decided - set(on_host)):
         note(f"warning: {_some(undecided, 'access show')}: {WITHOUT_SEGMENT}")
+    if sharing := _without_own_user(access):
+        note(f"warning: {_some(sharing, 'access show')}: {SHARED_USER}")
     hosts: dict[str, list[str]] = {}
     for row in query(*cluster, "agents", {}):
         for text in _lacks_of(row, access.host_team_count) if row["state"] != "gone" else ():
             hosts.setdefault(text, []).append(row["hostname"])
     for text, names in hosts.items():
         note(f"warning: {_some(sorted(names), 'agents --json')}: {text}")
+
+
+def _without_own_user(access: Access) -> list[str]:
+    """The principals of teams that may use a Unix user which can reach another team's files or processes."""
+    uses = [(name, user) for name in sorted(access.first_roles) for user in access.grant(name).users]
+    teams = Counter(user for _, user in {(access.home_of(name), user) for name, user in uses})
+    return [*dict.fromkeys(name for name, user in uses if user in ("root", "0", AGENT_USER) or teams[user] > 1)]
 
 
 def _lacks_of(agent: Mapping[str, Any], teams: int) -> Iterator[str]:

@@ -212,3 +212,19 @@ def test_access_warns_of_principals_without_a_segment(
     access.set_rule("bob", roles="lab", network="bridge", segment=segment, dry_run=True)
 
     assert f"warning: {named}: all teams reach" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("roles", "users", "named"),
+    [("lab", "lab", ""), ("ads/b lab", "ads", ""), ("lab", "lab ads", "ann, bob"), ("lab", ":agent", "bob")],
+)
+def test_access_warns_of_teams_without_a_unix_user_of_their_own(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], roles: str, users: str, named: str
+) -> None:
+    table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads"], "users": ["ads"]}]}
+    monkeypatch.setattr(client, "query", lambda *given: [table] if "access" in given else [])
+
+    access.set_rule("bob", roles=roles, users=users, dry_run=True)
+
+    lines = [line for line in capsys.readouterr().err.splitlines() if access.SHARED_USER in line]
+    assert lines == [f"warning: {named}: {access.SHARED_USER}"] * bool(named)

@@ -37,7 +37,7 @@ from mesos_actor.isolation.images.layer import LayerOrder, Unpack, unpack_here
 from mesos_actor.isolation.images.manifest import ImageConfig
 from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer
 from mesos_actor.isolation.images.source import ImageSource, LayerBlob
-from mesos_actor.isolation.images.unpack import Unpacked, UnpackLimits
+from mesos_actor.isolation.images.unpack import Unpacked, UnpackLimits, checked_record_bytes
 from mesos_actor.isolation.pipeline.paths import directory_name
 from mesos_actor.isolation.removal import remove_all
 from mesos_actor.runtime.checksummed import Unusable, seal, unseal
@@ -215,7 +215,7 @@ class ImageStore:
             found = source.resolve()
             with self._unpacking(cancelled), self._staging() as staging:
                 new: dict[str, Unpacked] = {}
-                size_bytes = 0
+                size_bytes = record_bytes = 0
                 room_bytes = self._make_room(found.layers, staging)
                 for layer in found.layers:
                     known = self._layer(layer.diff_id)
@@ -223,7 +223,10 @@ class ImageStore:
                         new[layer.diff_id] = self._unpack(source, layer, staging, reference, cancelled, room_bytes)
                         if room_bytes is not None:
                             room_bytes -= new[layer.diff_id].size_bytes
-                    size_bytes += known.unpacked.size_bytes if known else new[layer.diff_id].size_bytes
+                    unpacked = known.unpacked if known else new[layer.diff_id]
+                    size_bytes += unpacked.size_bytes
+                    if room_bytes is not None:
+                        record_bytes = checked_record_bytes(unpacked, f"image {reference!r}", record_bytes)
                     if size_bytes > self._max_image_bytes:
                         raise ImageError(f"image {reference!r}: more than {self._max_image_bytes} bytes, the bound")
                 diff_ids = tuple(layer.diff_id for layer in found.layers)

@@ -42,6 +42,8 @@ OPAQUE_XATTRS = ("trusted.overlay.opaque", "user.overlay.opaque")
 
 IMPLIED_MODE = 0o755
 DISK_BLOCK_BYTES = 4_096
+MAX_RECORD_BYTES = 4 << 20
+"""Limit on the `Unpacked` of all layers of a team's image. The agent's own process decodes them for each launch."""
 _CHUNK_BYTES = 1 << 20
 _ZEROS = bytes(_CHUNK_BYTES)
 _CAPABILITY = "security.capability"
@@ -83,6 +85,15 @@ class Unpacked(msgspec.Struct, frozen=True):
     """Directories with whiteouts."""
     only_hiding: tuple[str, ...] = ()
     """Directories that exist only for their whiteouts. The image contains them only if a lower layer does."""
+
+
+def checked_record_bytes(unpacked: Unpacked, what: str, before_bytes: int = 0) -> int:
+    """Return `before_bytes` plus the whole blocks of the layer's record. Raises ImageError above MAX_RECORD_BYTES."""
+    size_bytes = before_bytes + len(msgspec.json.encode(unpacked)) // DISK_BLOCK_BYTES * DISK_BLOCK_BYTES
+    if size_bytes > MAX_RECORD_BYTES:
+        text = f"the paths of its whiteouts and of directories without an entry have more than {MAX_RECORD_BYTES} bytes"
+        raise ImageError(f"{what}: {text}; build it with an entry for each directory")
+    return size_bytes
 
 
 class _Attributes(msgspec.Struct, frozen=True, gc=False):
@@ -142,7 +153,7 @@ class LayerUnpacker:
             except OSError as error:
                 full = error.errno in FULL_ERRNOS
                 raise ImageError(f"{self._what}: {error.strerror or error}", full) from None
-        return Unpacked(
+        unpacked = Unpacked(
             self._disk_bytes,
             self._entries,
             tuple(sorted("/".join(parts) for parts in self._opaque)),
@@ -157,6 +168,11 @@ class LayerUnpacker:
             tuple(sorted("/".join(parts) for parts in self._hiding)),
             tuple(sorted("/".join(parts) for parts in self._only_hiding)),
         )
+        if self._limits.room_bytes is None:
+            return unpacked
+        self._disk_bytes += checked_record_bytes(unpacked, self._what)
+        self._check_room()
+        return msgspec.structs.replace(unpacked, size_bytes=self._disk_bytes)
 
     def _error(self, entry: Entry, text: str, full: bool = False) -> ImageError:
         return ImageError(f"{self._what}: entry {entry.name[:200]!r}: {text}", full)

@@ -12,6 +12,7 @@ import re
 import socket
 import ssl
 import sys
+import threading
 import time
 import urllib.error
 import urllib.request
@@ -26,7 +27,7 @@ MAX_MEMORY_BYTES = 64 << 20
 RETRY_PAUSES_S = (0.2, 2.0)
 """The pause before each repeat after a temporary failure."""
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
-_CHUNK_BYTES = 1 << 20
+_CHUNK_BYTES = _STACK_BYTES = 1 << 20
 
 
 class _Temporary(Failed):
@@ -116,6 +117,7 @@ def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl
 def main() -> None:
     """Entry point of the helper process."""
     order = order_of()
+    threading.stack_size(_STACK_BYTES)  # by default `ulimit -s`, which counts towards MAX_MEMORY_BYTES
     os.environ.update(order["environment"])
     if order["avoids_loopback"]:
         sys.addaudithook(partial(refuse_loopback, _proxy_ports()))

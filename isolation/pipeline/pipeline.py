@@ -187,7 +187,7 @@ class ProcessContainerizer:
             try:
                 return self._preparation.slowly(message, sandbox, cancelled)
             except NotPrepared as error:
-                return error
+                return NotPrepared(error.reason, error.text)  # its traceback would keep all data that was read
 
         self._threads.run(work, lambda done: self._on_prepared(message, sandbox, container, done), queue_of(message))
 

@@ -122,3 +122,15 @@ def test_a_teams_tarball_is_decompressed_only_up_to_half_of_its_limit(tmp_path: 
 
     with pytest.raises(ImageError, match="decompresses to more than 250000 bytes"):
         provide(limited(tmp_path / "images").of("lab"), ContainerSpec(f"oci-archive:{tarball}"))
+
+
+def test_the_records_of_a_teams_layers_count_and_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.images.unpack.MAX_RECORD_BYTES", 10_000)
+    first, second, third = (archive(member("/".join([name * 90] * 13) + "/file")) for name in "abc")
+    caches = limited(tmp_path)
+
+    sizes_bytes = [caches.of(team).add(MemorySource(first), "one").size_bytes for team in ("", "lab")]
+    assert sizes_bytes[1] - sizes_bytes[0] == 13 * 4_096 + 8_192  # the directories, and their paths
+    with pytest.raises(ImageError, match="directories without an entry have more than 10000 bytes"):
+        caches.of("lab").add(MemorySource(first, second), "two")
+    assert caches.of("").add(MemorySource(first, second, third), "three")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import pwd
 import shutil
@@ -9,6 +10,7 @@ import signal
 import sys
 import tempfile
 import threading
+import weakref
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +18,7 @@ import pytest
 
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.confinement.isolator import RootIsolator
+from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.launcher.client import LauncherClient
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
@@ -225,6 +228,22 @@ def test_an_image_cannot_make_a_teams_user_root(bench: Bench, tmp_path: Path) ->
     (shadow := bench.work_dir.with_name("shadow")).touch(0o600)
     refused = bench.launch("true", image, "nobody", Uri(str(shadow)))
     assert "may not read it" in bench.expect(ContainerFailed, refused).text
+
+
+def test_a_failed_pull_keeps_none_of_its_data(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    alive: weakref.WeakSet[threading.Event] = weakref.WeakSet()
+
+    def refuse(*_: object, **__: object) -> None:
+        alive.add(data := threading.Event())
+        raise ImageError(f"{type(data).__name__} is no image")
+
+    monkeypatch.setattr("mesos_actor.isolation.confinement.isolator.provide", refuse)
+    gc.disable()
+    try:
+        assert "is no image" in bench.expect(ContainerFailed, bench.launch("true", ContainerSpec("some"))).text
+        assert not alive
+    finally:
+        gc.enable()
 
 
 def test_no_image_is_loaded_from_a_hidden_directory(bench: Bench) -> None:

@@ -214,14 +214,16 @@ def test_a_restarted_listener_that_dials_us_is_a_new_epoch(world: ZmqWorld, keys
 
 def test_a_link_nobody_uses_or_watches_is_closed_and_told(world: ZmqWorld, keys: Keys) -> None:
     master = world.listening(keys)
-    idle = msgspec.structs.replace(QUICK, idle_ms=60, sweep_ms=20)
-    careless, watching = world.end(keys, settings=idle), world.end(keys, settings=idle)
+    careless, watching = world.end(keys), world.end(keys)
     watching.transport.watch(master.node)
     hello(world, watching, master)
     hello(world, careless, master)
+    # Only now, or a slow handshake would count as idle.
+    careless.transport._settings = watching.transport._settings = msgspec.structs.replace(QUICK, idle_ms=60)
     world.run_until(lambda: bool(careless.lost and master.lost))
 
     assert (careless.lost, master.lost, watching.lost) == ([master.node], [careless.node], [])
+    careless.transport._settings = QUICK
     hello(world, careless, master)
 
 

@@ -14,9 +14,11 @@ from mesos_actor.isolation.confinement.seccomp import (
     ALLOW,
     AUDIT_ARCH,
     DENIED,
+    EAFNOSUPPORT,
     ENOSYS,
     EOPNOTSUPP,
     EPERM,
+    EPROTONOSUPPORT,
     JUDGED,
     LAST_KNOWN,
     Call,
@@ -178,3 +180,26 @@ def test_no_abi_lets_a_team_make_a_user_namespace(machine: str, arch: int, base:
 
     assert [of(number, flags) for number in numbers for flags in (0x10020011, 0x3D0F00)] == [EPERM, ALLOW] * 2
     assert (of(435, 0), of(1, 0x10000000)) == (ENOSYS, ALLOW)
+
+
+@pytest.mark.parametrize(
+    ("machine", "arch", "numbers"),
+    [
+        ("x86_64", 0, (41, 53, 0x40000000 | 41)),
+        ("x86_64", I386, (359, 360)),
+        ("aarch64", 0, (198, 199)),
+        ("aarch64", 0x40000028, (281, 288)),
+    ],
+)
+def test_no_abi_gives_a_team_rare_kinds_of_sockets(machine: str, arch: int, numbers: tuple[int, ...]) -> None:
+    program = with_team_rules(b"", machine)
+    expected = {
+        ALLOW: [(1, 5, 0), (2, 0x80801, 0), (10, 1, 6), (2, 2, 17), (10, 2, 58), (2, 3, 255), (16, 3, 0), (16, 2, 4)],
+        EPROTONOSUPPORT: [(16, 3, 2), (16, 3, 16), (2, 1, 132), (10, 1, 262), (2, 5, 0), (1 << 32 | 16, 3, 2)],
+        EAFNOSUPPORT: [(30, 2, 0), (38, 5, 0), (40, 1, 0)],
+    }
+    for result, kinds in expected.items():
+        assert {verdict(program, machine, number, kind, arch) for number in numbers for kind in kinds} == {result}
+    assert verdict(program, machine, 425, (), arch) == ENOSYS
+    socketcalls = [verdict(program, machine, 102, (call,), arch) for call in (1, 8, 3)]
+    assert socketcalls == ([ENOSYS, ENOSYS, ALLOW] if arch == I386 else [ALLOW] * 3)

@@ -25,6 +25,8 @@ MIN_NEIGHBOURS = 1 << 22
 """Entries of the ARP table, which all network namespaces share. A task makes one for each address that it tries."""
 MIN_CONNECTIONS = 1 << 22
 """Entries of the connection tracker. A team's closed connections alone can keep 600,000 (network/rules.py)."""
+MIN_FRAGMENT_BYTES_PER_S = 1 << 27
+"""The rate at which incomplete datagrams may arrive without filling the memory in which the host reassembles all."""
 
 
 def unenforced(
@@ -40,6 +42,7 @@ def unenforced(
     # Tasks may then use half of what sockets may buffer before the kernel slows or drops everybody's traffic.
     needed_pages = 2 * resources.mem_bytes() // mmap.PAGESIZE
     socket_pages = min(_setting(sysctl / "net/ipv4/tcp_mem"), _setting(sysctl / "net/ipv4/udp_mem"))
+    fragment_bytes, fragment_s = (_setting(sysctl / f"net/ipv4/ipfrag_{name}") for name in ("high_thresh", "time"))
     lacking = {
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",
@@ -52,6 +55,7 @@ def unenforced(
         # These settings are visible only in the host's own network namespace.
         "socket-memory": 0 < socket_pages < needed_pages,
         "neighbours": 0 < _setting(sysctl / "net/ipv4/neigh/default/gc_thresh3") < MIN_NEIGHBOURS,
+        "fragments": fragment_bytes < MIN_FRAGMENT_BYTES_PER_S * fragment_s,
         "conntrack": is_tracking and max_connections < MIN_CONNECTIONS,
         "conntrack-program": is_tracking and not NetworkHost().has_conntrack(),
         "source-ports": bool(ranges.intersect(resources.ranges("ports"), (SOURCE_PORTS,))),

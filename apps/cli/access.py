@@ -52,6 +52,10 @@ UNENFORCED = {
         "net.ipv4.neigh.default.gc_thresh3 is low, so a task can fill the ARP table; set it to 4194304 and restart the "
         "agent"
     ),
+    "fragments": (
+        "a burst of large datagrams can stop all fragmented ones; set net.ipv4.ipfrag_high_thresh to 268435456 and "
+        "net.ipv4.ipfrag_time to 2, and restart the agent"
+    ),
     "conntrack": (
         "net.netfilter.nf_conntrack_max is low, so a team can fill the table of connections; set it to 4194304 and "
         "restart the agent"

@@ -55,6 +55,10 @@ def test_an_agent_names_what_its_host_lacks(tmp_path: Path) -> None:
         (neighbours / "gc_thresh3").write_text(f"{value}\n")
         assert {name in lacking(4_096, "cgroups") for name in ("neighbours", "conntrack")} == {is_low}
     (tmp_path / "net/ipv4/udp_mem").write_text("17179869184\n")
+    for size_bytes, time_s, is_low in ((4 << 20, 2, True), (1 << 28, 30, True), (1 << 28, 2, False)):
+        (tmp_path / "net/ipv4/ipfrag_high_thresh").write_text(f"{size_bytes}\n")
+        (tmp_path / "net/ipv4/ipfrag_time").write_text(f"{time_s}\n")
+        assert ("fragments" in lacking(4_096, "cgroups")) == is_low
     for name, setting, low in (
         ("file-max", "fs/file-max", "400000"),
         ("socket-memory", "net/ipv4/tcp_mem", "47000\t63000\t94000"),

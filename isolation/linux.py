@@ -28,6 +28,7 @@ from mesos_actor.isolation.launcher.client import IDLE_S
 from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
+from mesos_actor.isolation.network.memory_watch import SocketMemoryWatch
 from mesos_actor.isolation.network.port_filter import PortsIsolator
 from mesos_actor.isolation.network.watch import NetworkWatch
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
@@ -90,6 +91,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
             network,
             NetworkWatch(network.restore_rules, "network_not_restored"),
             NetworkWatch(ConnectionSweeper(network, NetworkHost()).sweep, "connections_not_swept"),
+            SocketMemoryWatch(work_dir, network, tree.of),
         )
     root = RootIsolator(
         config.work_dir,

@@ -70,11 +70,11 @@ class Host:
         server = keep(socket.create_server(("", PORT)))
         if kind == "remote":
             subprocess.run(["ip", "address", "add", OTHER_HOST, "dev", "lo"], check=True)
-        for _ in range(count):
+        for index in range(count):
             source = (OTHER_HOST if kind == "remote" else "127.0.0.1", 0)
             client = keep(socket.create_connection(("127.0.0.1", PORT), source_address=source))
             client.sendall(data)
-            if kind == "accepted":
+            if kind == "accepted" and index:  # one waits, or the connections would not be listed
                 keep(server.accept()[0])
             elif kind == "reset":
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))

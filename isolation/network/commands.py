@@ -59,10 +59,12 @@ class Connection(NamedTuple):
     is_closed: bool = False
     tcp_port: int = 0
     """As `udp_port`."""
+    mark: int = 0
+    """The entry's `ct mark`."""
 
 
 _CONNECTION = re.compile(
-    r"(\w+) .*?( TIME_WAIT| CLOSE)? src=(\S+) dst=(\S+) (?:sport=\d+ dport=(\d+))?.*?src=(\S+)"
+    r"(\w+) .*?( TIME_WAIT| CLOSE)? src=(\S+) dst=(\S+) (?:sport=\d+ dport=(\d+))?.*?src=(\S+)(?:.* mark=(\d+))?"
 ).match
 
 Run = Callable[[Sequence[str], str], Ran]
@@ -224,7 +226,8 @@ class NetworkHost:
                 for line in process.stdout or ():
                     if found := _CONNECTION(line):
                         udp_port, tcp_port = (int(found[5]) if found[1] == kind else 0 for kind in ("udp", "tcp"))
-                        yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]), tcp_port)
+                        mark = int(found[7] or 0)
+                        yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]), tcp_port, mark)
                 said = process.stderr.read(MAX_SAID) if process.stderr else ""  # it writes one line, at the end
         except OSError as error:
             raise NetworkError(f"cannot start `conntrack`: {error.strerror}") from None

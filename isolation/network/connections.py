@@ -17,7 +17,7 @@ from operator import methodcaller
 from mesos_actor.isolation.network.commands import Connection, NetworkHost
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import GATEWAY, Endpoint
-from mesos_actor.isolation.network.rules import port_owners
+from mesos_actor.isolation.network.rules import OF_SEGMENT, port_owners
 from mesos_actor.isolation.network.watch import Action
 from mesos_actor.isolation.pipeline.isolator import Limitation
 
@@ -77,8 +77,8 @@ class Census:
         first, last = network[GATEWAY].packed, network.broadcast_address.packed
         self._is_container: Callable[[str], bool] = lambda address: first < socket.inet_aton(address) < last
         self._opened, self._accepted = Counter[str](), Counter[str]()
-        #: Those of the accepted that no container of this host has opened.
-        self._from_outside = Counter[str]()
+        #: Those of the accepted that a container of the same segment has opened on another host.
+        self._from_segment = Counter[str]()
         #: (protocol, port, the address that answers, whether it was translated) of entries that may concern a port
         self._of_ports = Counter[tuple[str, int, str, bool]]()
         for one in connections:
@@ -88,7 +88,7 @@ class Census:
                 self._opened[one.source] += 1
             if is_accepted := self._is_container(one.reply_source):
                 self._accepted[one.reply_source] += 1
-                self._from_outside[one.reply_source] += not is_opened
+                self._from_segment[one.reply_source] += bool(one.mark & OF_SEGMENT) and not is_opened
             # A container's own entries are left out unless they lead to a container: a team chooses their number.
             is_translated = one.reply_source != one.destination
             if one.udp_port and (is_accepted or not is_opened):
@@ -114,9 +114,9 @@ class Census:
 
     def culprits(self, endpoints: Sequence[Endpoint], allowed: int) -> list[Endpoint]:
         """The largest containers of the team with most connections, until it has at most `allowed`. Connections from
-        other hosts count only for a container in a segment: any team could open those of the others."""
-        closed = {one.address for one in endpoints if one.segment}
-        counts = self._opened + Counter({address: self._from_outside[address] for address in closed})
+        other hosts count only within a segment: other teams and clients outside the cluster can open all others."""
+        closed = {one.address for one in endpoints if one.segment}  # another program may set the same mark
+        counts = self._opened + Counter({address: self._from_segment[address] for address in closed})
         team_of = {one.address: one.team_number for one in endpoints if one.is_routed}
         teams = Counter[int]()
         for address, team in team_of.items():

@@ -22,6 +22,8 @@ SOURCE_PORTS = (32_768, 60_999)
 one of them, because a client's packet to it would pass for the reply to a team's connection to that client."""
 MIN_SOURCE_PARTS = 4
 """SOURCE_PORTS is divided into at least this many parts, so that a new team finds an unused one."""
+OF_SEGMENT = 1 << 5
+"""The bit of `ct mark` for a connection that a container has accepted from its own segment."""
 _ONLY_OPENING = "\n    ct direction reply return\n    tcp flags & (syn | ack) != syn return"
 """The start of a chain that is only for a client's datagrams and a connection's first packet."""
 _UNMARKED = re.compile(b"\0+")
@@ -168,6 +170,7 @@ def _segments(endpoints: Iterable[Endpoint]) -> str:
         sets += _address_set(f"segment{number}", addresses)
         marks += f"\n    ip saddr @segment{number} ip dscp set {MARKS[number]}"
         drops += f"\n    ip daddr @segment{number} ip dscp {{ {others} }} drop"
+        drops += f"\n    ip daddr @segment{number} ip dscp {MARKS[number]} ct mark set ct mark | {OF_SEGMENT}"
     return sets + _chain("marks", marks) + _chain("segments", drops)
 
 

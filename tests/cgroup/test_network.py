@@ -23,6 +23,7 @@ from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint
+from mesos_actor.isolation.network.rules import OF_SEGMENT
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
@@ -359,6 +360,7 @@ def test_a_segments_published_ports_are_closed_to_other_segments(bench: NetworkB
                 for port in (31_007, 31_008):
                     sender.sendto(data, (HOST, port))
                 assert db.recv(99) == data
-        outside.setsockopt(socket.SOL_IP, socket.IP_TOS, 0)
-        outside.sendto(b"outside", (HOST, 31_007))
+        reader.sendto(b"outside", (HOST, 31_007))
         assert [ads.recv(99) for _ in range(3)] == [b"ads", b"ads", b"outside"]
+        from_outside = (one for one in NetworkHost().connections() if (one.source, one.udp_port) == (OUTSIDE, 31_007))
+        assert sorted(one.mark for one in from_outside if one.reply_source == "172.29.0.2") == [0, OF_SEGMENT]

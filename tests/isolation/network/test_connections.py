@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.network import connections
 from mesos_actor.isolation.network.commands import Connection, NetworkError, NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
+from mesos_actor.isolation.network.rules import OF_SEGMENT
 from tests.isolation.network.pretended_network import PretendedNetwork
 from tests.isolation.network.test_isolator import A, agent, of_team
 
@@ -125,15 +126,21 @@ def test_a_full_table_costs_the_team_that_has_most(
 
 
 @pytest.mark.parametrize(
-    ("segment", "source", "terminated"), [(1, REMOTE, ["lab"]), (0, REMOTE, []), (1, "172.30.0.3", ["mate"])]
+    ("segment", "mark", "source", "terminated"),
+    [
+        (1, OF_SEGMENT | 1, REMOTE, ["lab"]),
+        (1, 1, REMOTE, []),
+        (0, OF_SEGMENT, REMOTE, []),
+        (1, OF_SEGMENT, "172.30.0.3", ["mate"]),
+    ],
 )
-def test_connections_from_other_hosts_count_for_a_container_that_other_teams_cannot_reach(
-    tmp_path: Path, segment: int, source: str, terminated: list[str]
+def test_connections_from_other_hosts_count_only_if_they_come_from_the_containers_segment(
+    tmp_path: Path, segment: int, mark: int, source: str, terminated: list[str]
 ) -> None:
     host = Tracking(tmp_path / "host")
     for name in ("lab", "mate"):
         host.isolator.prepare(replace(of_team(name, "lab"), segment=segment), "")
-    host.entries = [Connection(source, HOST, "172.30.0.2")] * 800
+    host.entries = [Connection(source, HOST, "172.30.0.2", mark=mark)] * 800
     assert host.sweep() == terminated
 
 
@@ -141,7 +148,7 @@ def test_the_output_of_conntrack_is_read(tmp_path: Path, monkeypatch: pytest.Mon
     lines = """\
 tcp      6 431999 ESTABLISHED src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 src=1.0.0.3 dst=1.0.0.1 sport=6 dport=5 [ASSURED]
 tcp      6 119 TIME_WAIT src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 src=1.0.0.2 dst=1.0.0.1 sport=6 dport=5 mark=0 use=1
-udp      17 29 src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 [UNREPLIED] src=1.0.0.3 dst=1.0.0.1 sport=7 dport=5 mark=0 use=1
+udp      17 29 src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 [UNREPLIED] src=1.0.0.3 dst=1.0.0.1 sport=7 dport=5 mark=9 use=1
 icmp     1 29 src=1.0.0.1 dst=1.0.0.2 type=8 code=0 id=9 src=1.0.0.2 dst=1.0.0.1 type=0 code=0 id=9 mark=0 use=1"""
     # Its message can come in the middle of a line, because the list is buffered.
     script = f"printf '{lines[:45]}'; echo 'Operation failed: not permitted' >&2; echo '{lines[45:]}'; exit 1"
@@ -150,10 +157,10 @@ icmp     1 29 src=1.0.0.1 dst=1.0.0.2 type=8 code=0 id=9 src=1.0.0.2 dst=1.0.0.1
     monkeypatch.setenv("PATH", str(tmp_path))
     found = NetworkHost().connections()
     assert [next(found)[2:] for _ in range(4)] == [
-        ("1.0.0.3", 0, False, 6),
-        ("1.0.0.2", 0, True, 6),
-        ("1.0.0.3", 6, False, 0),
-        ("1.0.0.2", 0, False, 0),
+        ("1.0.0.3", 0, False, 6, 0),
+        ("1.0.0.2", 0, True, 6, 0),
+        ("1.0.0.3", 6, False, 0, 9),
+        ("1.0.0.2", 0, False, 0, 0),
     ]
     with pytest.raises(NetworkError, match="not permitted; give the agent CAP_NET_ADMIN"):
         next(found)

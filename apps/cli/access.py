@@ -72,8 +72,8 @@ ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its por
 WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
 SHARED_USER = "tasks may run as root, as the agent or as another team's user; give each team its own with --users"
 NO_DISK_ROOM = (
-    "the images of {teams} teams can take requested disk; declare a `disk` that is lower by {size_mib} MiB, or "
-    "a lower team_images_max_bytes, which each team needs twice"
+    "the images of {teams} teams can take requested disk; the agent needs {less_disk}a lower team_images_max_bytes, "
+    "which each team takes twice; restart it with that"
 )
 MAX_NAMES = 10
 """Hosts or principals that one warning names; the others are counted."""
@@ -140,7 +140,10 @@ def _lacks_of(agent: Mapping[str, Any], teams: int) -> Iterator[str]:
     names: list[str] = agent.get("unenforced", [])
     yield from (UNENFORCED.get(name, name) for name in names)
     if "disk_room" in agent and (missing_bytes := msgspec.convert(agent["disk_room"], DiskRoom).missing_bytes(teams)):
-        yield NO_DISK_ROOM.format(teams=teams, size_mib=-(-missing_bytes // MIB))
+        missing_mib = -(-missing_bytes // MIB)
+        offered_mib = sum(size for name, size in agent["resources"].items() if name.partition("(")[0] == "disk")
+        less_disk = f"a `disk` that is lower by {missing_mib} MiB, or " if missing_mib < offered_mib else ""
+        yield NO_DISK_ROOM.format(teams=teams, less_disk=less_disk)
 
 
 def _some(names: list[str], command: str) -> str:

@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 from mesos_actor.apps.cli.access import _lacks_of
 from mesos_actor.isolation.disk import room
 from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.messages.values import DiskRoom
 from mesos_actor.protocol.resources.bundle import Resources
 
 GIB = 1 << 30
@@ -31,8 +32,17 @@ def test_the_warning_says_how_much_less_to_offer(
 
     def warnings(disk_mib: int) -> list[str]:
         offered, settings = Resources.of(mem=136 << 10, disk=disk_mib), ContainerSettings(team_images_max_bytes=GIB)
-        return list(_lacks_of({"disk_room": asdict(room.disk_room(Path(), offered, settings, GIB))}, 3))
+        left = room.disk_room(Path(), offered, settings, GIB)
+        return list(_lacks_of({"resources": {"disk": disk_mib}, "disk_room": asdict(left)}, 3))
 
     (warning,) = warnings(695 << 10)
     assert f"lower by {missing_mib} MiB" in warning
     assert not warnings((695 << 10) - missing_mib)
+
+
+@pytest.mark.parametrize(("teams", "advice"), [(3, "lower by 73728 MiB"), (4, "needs a lower team_images_max_bytes")])
+def test_the_warning_does_not_ask_to_give_up_more_than_is_offered(teams: int, advice: str) -> None:
+    """By default, the images of four teams can take the whole disk."""
+    resources = {"cpus": 1, "disk": 50 << 10, "disk(ads)": 45 << 10, "ports": "[1-2]"}
+    (warning,) = _lacks_of({"resources": resources, "disk_room": asdict(DiskRoom(3 * GIB, 25 * GIB))}, teams)
+    assert advice in warning

@@ -50,6 +50,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from mesos_actor.isolation.confinement import mounts, namespaces, privileges, terminal, wait_loops
+from mesos_actor.isolation.confinement.syscalls import processor_error
 from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
 from mesos_actor.isolation.launcher.spawn import SpawnError
 from mesos_actor.isolation.privacy import hiding
@@ -75,6 +76,8 @@ def enter(fields: dict[str, Any]) -> None:
     if unknown:
         text = f"this launcher is older than its agent and cannot do {', '.join(unknown)}: restart it when it is idle"
         raise SpawnError("spawn", text)
+    if problem := processor_error():
+        raise SpawnError("spawn", f"this host cannot confine a command: {problem}")
     launcher = os.getppid()
     if fields.get("terminal"):
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)

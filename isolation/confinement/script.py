@@ -15,7 +15,6 @@ import ctypes
 import errno
 import functools
 import mmap
-import platform
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple, NoReturn
@@ -58,7 +57,7 @@ _SCRIPT_BYTES = 16 << 10
 
 COMPUTE = "compute"
 """In place of a system call: the first operand, minus the second, plus the third."""
-_NUMBERS = {
+_BOTH_NUMBERS = {
     COMPUTE: (-1, -1),
     "exit_group": (231, 94),
     "kill": (62, 129),
@@ -73,11 +72,13 @@ _NUMBERS = {
     "write": (1, 64),
 }
 """System call -> its number on x86-64 and in the generic table (arm64)."""
+_NUMBERS = {call: both[linux_calls.PROCESSOR != "x86_64"] for call, both in _BOTH_NUMBERS.items()}
 
 SIGSET_BYTES = 8
 _IGNORE = struct.pack("4q", 1, 0, 0, 0)
 _LIBC_SIGNALS = (32, 33)
-"""The C library handles these once the launcher has had a thread."""
+"""The C library handles these once the launcher has had a thread. Python cannot ignore them."""
+_SYS_SIGACTION = _NUMBERS["rt_sigaction"]
 _SYS_RSEQ, _RSEQ_UNREGISTER, _RSEQ_SIGNATURE, _RSEQ_MIN_BYTES = 334, 1, 0x53053053, 32
 
 
@@ -119,7 +120,7 @@ class Step:
         zero: str = "",
         positive: str = "",
     ) -> None:
-        self.number = _NUMBERS[call][platform.machine() != "x86_64"]
+        self.number = _NUMBERS[call]
         self.operands = (*operands, *[0] * (_OPERANDS - len(operands)))
         self.into = into
         self.targets = (negative, zero, positive)
@@ -144,9 +145,11 @@ class Script:
 
     def run(self, values: Mapping[Variable, int | bytes]) -> NoReturn:
         """Set these variables and run the script, which must end the process. The process must have no other thread,
-        and no signal handler."""
+        and no signal handler of its own. Raises OSError."""
         for variable, value in values.items():
             self._write(self._variables[variable], value if isinstance(value, bytes) else _WORD.pack(value))
+        for number in _LIBC_SIGNALS:
+            linux_calls.syscall(_SYS_SIGACTION, number, _IGNORE, 0, SIGSET_BYTES)
         if self._entry is not None and _leave_rseq(self._rseq_area, self._start):
             self._entry(self._first)
         _interpret(self._after_unmapping)
@@ -212,8 +215,6 @@ def _unmapping(script: int, code: int) -> Iterator[Step]:
                 kept.append((start, end))
             elif line.endswith(b" [stack]\n"):
                 kept.append((end, end))  # nothing is mapped above it later
-    for number in _LIBC_SIGNALS:
-        yield Step("rt_sigaction", number, _IGNORE, 0, SIGSET_BYTES)
     done = 0
     for start, end in sorted(kept):
         if start > done:

@@ -2,6 +2,7 @@
 
 Functions raise only OSError, with the kernel's errno. Standard library only, because the launcher's child imports this.
 Call numbers are for x86-64 and the generic table (arm64); from 424 on they are the same on all architectures.
+The earlier calls fail with ENOSYS on other processors.
 
 Kernel documents: mount_setattr(2), open_tree, move_mount and fsopen in Documentation/filesystems/mount_api.rst,
 openat2(2), capabilities(7), seccomp(2).
@@ -10,11 +11,16 @@ openat2(2), capabilities(7), seccomp(2).
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import platform
 from typing import Any
 
-_X86 = platform.machine() == "x86_64"
+PROCESSOR = platform.machine() + ("" if ctypes.sizeof(ctypes.c_void_p) == 8 else " with a 32-bit Python")
+_X86 = PROCESSOR == "x86_64"
+_KNOWN_PROCESSORS = ("x86_64", "aarch64", "riscv64", "loongarch64")
+"""All but the first have the generic table."""
+_FIRST_COMMON_CALL = 424
 
 SYS_PIVOT_ROOT = 155 if _X86 else 41
 SYS_CAPSET = 126 if _X86 else 91
@@ -79,8 +85,17 @@ _libc: Any = ctypes.CDLL(None, use_errno=True)
 _libc.syscall.restype = ctypes.c_long
 
 
+def processor_error() -> str:
+    """Why this module lacks the numbers of this host's system calls; empty if it has them."""
+    if PROCESSOR in _KNOWN_PROCESSORS:
+        return ""
+    return f"the system calls of {PROCESSOR} are not known, only those of {', '.join(_KNOWN_PROCESSORS)}"
+
+
 def syscall(number: int, *arguments: object) -> int:
     """Make a system call and return its result. Integers are passed as longs, other values as ctypes converts them."""
+    if number < _FIRST_COMMON_CALL and (problem := processor_error()):
+        raise OSError(errno.ENOSYS, problem)
     result = int(_libc.syscall(ctypes.c_long(number), *map(_argument, arguments)))
     if result < 0:
         raise _error()

@@ -9,13 +9,16 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from mesos_actor.isolation.confinement import entry, syscalls
 from mesos_actor.isolation.confinement.wait_loops import INPUT
-from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, kill_descendants
+from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, kill_descendants, stat_of
+from mesos_actor.isolation.launcher.spawn import SpawnError
 from tests.cluster.real_cluster import until
 
 CHILD = """
@@ -104,3 +107,29 @@ def test_only_others_signals_are_forwarded_and_a_kill_waits_for_all_processes(st
     subprocess.run(["sh", "-c", f"kill -USR1 {waiter.pid}"], check=True)
 
     assert (waiter.wait(TIMEOUT_S), (tmp_path / "out").read_text()) == (3, "ready\nlast\n")
+
+
+def test_stops_and_the_c_librarys_signals_do_not_end_the_helpers(start: Start) -> None:
+    """A stop interrupts a wait as the freezer does."""
+    relay = start("ulimit -c 0; echo ready; exec sleep 1000", terminal=True)
+    *helpers, command = relay.pid, *descendants_of(relay.pid)
+
+    def are_all(state: bytes) -> bool:
+        return all((stat := stat_of(pid)) and stat.state == state for pid in helpers)
+
+    for number, state in ((signal.SIGSTOP, b"T"), (signal.SIGCONT, b"S"), (33, b"S"), (32, b"S")):
+        until(lambda: are_all(b"T") or are_all(b"S"), "they wait")
+        for pid in helpers:
+            os.kill(pid, number)
+        until(partial(are_all, state), f"they have got signal {number}")
+
+    os.kill(command, signal.SIGSEGV)
+    assert relay.wait(TIMEOUT_S) == -signal.SIGSEGV
+
+
+def test_an_unknown_processor_is_refused_instead_of_making_other_system_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(syscalls, "PROCESSOR", "ppc64le")
+    with pytest.raises(OSError, match="ppc64le"):
+        syscalls.signal_descriptor(bytes(8))
+    with pytest.raises(SpawnError, match="ppc64le"):
+        entry.enter({"cwd": "/missing"})

@@ -16,7 +16,8 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from mesos_actor.protocol.errors import Unavailable
@@ -178,21 +179,29 @@ class ClusterProcesses:
         pids = self.living()
         while pids and time.monotonic() <= deadline:
             for pid in pids:
-                self._kill(pid)
+                self._kill(pid, self.has)
             time.sleep(LOOK_AGAIN_S)
             # A scan misses a child that is forked during it, or whose environment `execve` is replacing.
             pids = self.living() or self.living()
         return pids
 
-    def _kill(self, pid: int) -> None:
+    def _kill(self, pid: int, is_ours: Callable[[int], bool]) -> None:
         """Kill through a pidfd, so that pid reuse between the check and the signal is harmless."""
         with contextlib.suppress(ProcessLookupError):
             descriptor = os.pidfd_open(pid)
             try:
-                if self.has(pid):
+                if is_ours(pid):
+                    for child in read_process(pid, f"task/{pid}/children").split():
+                        self._kill(int(child), partial(_is_helper_of, pid))
                     signal.pidfd_send_signal(descriptor, signal.SIGKILL)
             finally:
                 os.close(descriptor)
+
+
+def _is_helper_of(parent: int, pid: int) -> bool:
+    """Whether `pid` is a child that waits beside a container. It shows no HOME, and the container may have another."""
+    name, _, rest = read_process(pid, "stat").rpartition(b")")
+    return name.endswith((b"(mesos-waiter", b"(mesos-terminal")) and int(rest.split()[1]) == parent
 
 
 def read_process(pid: int, name: str) -> bytes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -50,6 +51,22 @@ def test_all_that_has_the_home_is_ended_and_nothing_else(cluster: ClusterProcess
     finally:
         near.kill()
         near.wait()
+
+
+def test_the_waiter_of_a_container_is_ended_although_it_shows_no_environment(cluster: ClusterProcesses) -> None:
+    waiter = cluster.directory / "mesos-waiter"
+    waiter.symlink_to("/bin/sleep")
+    parent = started(cluster, f"env -i {waiter} 60 & wait")
+    children = f"task/{parent.pid}/children"
+    while read_process(pid := int(read_process(parent.pid, children) or 0), "comm") != b"mesos-waiter\n":
+        os.sched_yield()
+    ended = os.pidfd_open(pid)
+    try:
+        assert cluster.end() == []
+        assert select.select([ended], [], [], 10)[0]
+    finally:
+        os.close(ended)
+        parent.stop()
 
 
 def test_one_that_takes_part_says_where_and_is_started_again(cluster: ClusterProcesses) -> None:

@@ -357,7 +357,8 @@ class NetworkIsolator(BaseIsolator):
             return
         try:
             with self._lock:
-                self._take_back(container_id)
+                if container_id in self._endpoints:  # `outlet` and the cleanup of a killed launch may both get here
+                    self._take_back(container_id)
         except NetworkError as error:
             raise IsolatorError("spawn", f"network: {error}") from None
         except OSError as error:

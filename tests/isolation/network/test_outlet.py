@@ -7,7 +7,7 @@ import socket
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -42,6 +42,21 @@ def test_a_launch_without_a_network_has_one_without_ports_while_it_downloads(tmp
     with isolator.outlet(launch) as outlet:
         assert outlet == (host.namespace_path("ma0123abcd-3"), "172.30.0.1")
     assert "31000" in host.table
+
+
+def test_a_killed_launch_may_be_cleaned_up_while_its_download_ends(tmp_path: Path) -> None:
+    host = PretendedNetwork(tmp_path / "host")
+    isolator = agent(host)
+
+    @contextmanager
+    def after_the_cleaner() -> Iterator[None]:
+        isolator._lock = threading.Lock()
+        isolator.cleanup(A)
+        yield
+
+    with isolator.outlet(replace(of_team(A, "ads"), has_team_network=True)):
+        vars(isolator)["_lock"] = after_the_cleaner()
+    assert host.left() == []
 
 
 class Elsewhere(BaseIsolator):

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from socketserver import StreamRequestHandler, TCPServer
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -80,6 +80,16 @@ def test_a_principal_that_fills_the_cache_evicts_its_own_files(server: Server, t
             downloads.open(parse_uri(f"{server.url}/{name}#cache"), tmp_path, 100, NEVER, principal).close()
 
     assert [(principal, url[-1]) for principal, url, _ in downloads._entries] == [("ann", "a"), ("eve", "b")]
+    downloads.shrink(0)
+
+
+def test_the_small_quota_of_a_sandbox_does_not_empty_the_cache(server: Server, tmp_path: Path) -> None:
+    """With project quotas, a sandbox reports its quota as the size of the file system."""
+    downloads = Downloads(ContainerSettings(fetcher_cache_bytes=1_000))
+    with patch("shutil.disk_usage", lambda path: Mock(total=20 if path.name == "small" else 1 << 30)):
+        for sandbox, name in (("large", "a"), ("small", "b"), ("large", "a")):
+            downloads.open(parse_uri(f"{server.url}/{name}#cache"), tmp_path / sandbox, 100, NEVER, sandbox).close()
+    assert server.paths == ["/a", "/b"]
     downloads.shrink(0)
 
 

@@ -108,6 +108,8 @@ class NetworkIsolator(BaseIsolator):
         #: Containers whose address is not released yet.
         self._endpoints: dict[ContainerId, Endpoint] = {}
         self._resolvers: dict[ContainerId, str] = {}
+        #: The containers whose `outlet` is in use -> whether their network is removed after that.
+        self._outlets: dict[ContainerId, bool] = {}
         self._last = FIRST - 1
         #: Whether our nftables table may exist.
         self._has_rules = False
@@ -154,11 +156,13 @@ class NetworkIsolator(BaseIsolator):
 
     @contextmanager
     def outlet(self, launch: LaunchContainer) -> Iterator[Outlet | None]:
-        """Yield the container's network. If it has none, or none yet, it gets one without ports for that time."""
+        """Yield the container's network. If it has none, or none yet, it gets one without ports for that time.
+        The network outlasts a `cleanup`: a killed launch's pull goes on, and the team's next launches wait for it."""
         if not (launch.has_rivals and launch.has_team_network):
             yield None
             return
-        is_temporary = launch.container_id not in self._endpoints
+        with self._lock:
+            is_temporary = self._outlets[launch.container_id] = launch.container_id not in self._endpoints
         try:
             if is_temporary:
                 command = Command(launch.command.argv, container=ContainerSpec(network=BRIDGE))
@@ -168,7 +172,9 @@ class NetworkIsolator(BaseIsolator):
             assert joined is not None
             yield Outlet(joined.namespace, self._plan.address(GATEWAY))
         finally:
-            if is_temporary:
+            with self._lock:
+                is_over = self._outlets.pop(launch.container_id)
+            if is_over:
                 self.cleanup(launch.container_id)
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
@@ -357,12 +363,23 @@ class NetworkIsolator(BaseIsolator):
             return
         try:
             with self._lock:
-                if container_id in self._endpoints:  # `outlet` and the cleanup of a killed launch may both get here
+                if container_id not in self._endpoints:  # `outlet` and the cleanup of a killed launch may both get here
+                    return
+                if container_id in self._outlets:
+                    self._outlets[container_id] = True
+                    self._unpublish(self._endpoints[container_id])
+                else:
                     self._take_back(container_id)
         except NetworkError as error:
             raise IsolatorError("spawn", f"network: {error}") from None
         except OSError as error:
             raise IsolatorError("spawn", f"network: cannot remove {error.filename}: {error.strerror}") from None
+
+    def _unpublish(self, endpoint: Endpoint) -> None:
+        closed = msgspec.structs.replace(endpoint, ports=(), port_ranges=(), has_all_ports=False)
+        self._records.write(closed.container_id, closed)
+        self._endpoints[closed.container_id] = closed
+        self._apply(self._plan_of(closed))
 
     def _take_back(self, container_id: ContainerId) -> None:
         """Remove the container's port forwarding, then its namespace, then its record."""

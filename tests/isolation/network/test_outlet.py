@@ -22,7 +22,7 @@ from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
 from tests.isolation.network.pretended_network import PretendedNetwork
-from tests.isolation.network.test_isolator import A, Log, agent, of_team
+from tests.isolation.network.test_isolator import ALL, A, Log, agent, of_team
 
 GATEWAY = "127.0.0.2"
 
@@ -44,7 +44,7 @@ def test_a_launch_without_a_network_has_one_without_ports_while_it_downloads(tmp
     assert "31000" in host.table
 
 
-def test_a_killed_launch_may_be_cleaned_up_while_its_download_ends(tmp_path: Path) -> None:
+def test_two_threads_may_clean_up_one_container(tmp_path: Path) -> None:
     host = PretendedNetwork(tmp_path / "host")
     isolator = agent(host)
 
@@ -54,8 +54,22 @@ def test_a_killed_launch_may_be_cleaned_up_while_its_download_ends(tmp_path: Pat
         isolator.cleanup(A)
         yield
 
-    with isolator.outlet(replace(of_team(A, "ads"), has_team_network=True)):
-        vars(isolator)["_lock"] = after_the_cleaner()
+    isolator.prepare(of_team(A, "ads"), "")
+    vars(isolator)["_lock"] = after_the_cleaner()
+    isolator.cleanup(A)
+    assert host.left() == []
+
+
+@pytest.mark.parametrize("is_prepared", [True, False])
+def test_the_pull_of_a_killed_launch_keeps_its_network_but_not_its_ports(tmp_path: Path, is_prepared: bool) -> None:
+    """The pull goes on, and the team's next launches wait for it."""
+    host = PretendedNetwork(tmp_path / "host")
+    isolator, launch = agent(host), replace(of_team(A, "ads", "31000-31000"), has_team_network=True)
+    if is_prepared:
+        isolator.prepare(launch, "")
+    with isolator.outlet(launch):
+        isolator.cleanup(A)
+        assert host.left() == ALL and "31000" not in host.table
     assert host.left() == []
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from mesos_actor.isolation.cgroups.cgroup import TREE, make_tree
 from mesos_actor.isolation.cgroups.cpu_set_isolator import ProcessorsIsolator
 from mesos_actor.isolation.cgroups.isolator import CgroupIsolator
+from mesos_actor.isolation.cgroups.leftover_memory import LeftoverMemoryWatch
 from mesos_actor.isolation.cgroups.limits import UNLIMITED
 from mesos_actor.isolation.cgroups.lock_holders import LockHoldersIsolator
 from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
@@ -22,6 +23,7 @@ from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.devices.gpus import discover
 from mesos_actor.isolation.devices.isolator import DevicesIsolator
 from mesos_actor.isolation.disk.isolator import DiskIsolator
+from mesos_actor.isolation.disk.quota import is_in_memory
 from mesos_actor.isolation.host_resources import measure
 from mesos_actor.isolation.images.garbage import team_max_bytes
 from mesos_actor.isolation.launcher.client import IDLE_S
@@ -75,9 +77,11 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
     work_dir = config.work_dir.absolute()
     name = tree_name(work_dir)
     tree = make_tree(config.cgroup_root, name)
+    leftovers, pids_limit = LeftoverMemoryWatch(tree), settings.container_pids_limit or UNLIMITED
     isolators: list[Isolator] = [
         PredecessorsIsolator(),
-        CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir))),
+        CgroupIsolator(tree, pids_limit, str(sandboxes_of(work_dir)), keeps=leftovers.keeps),
+        *([] if is_in_memory(work_dir) else [leftovers]),  # there, an ended sandbox would count as a leftover
         ReclaimIsolator(tree.of),
         LockHoldersIsolator(lambda one: tree.of(one).directory),
         ProcessorsIsolator(tree, work_dir / "processors"),

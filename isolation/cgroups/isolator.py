@@ -48,7 +48,7 @@ CLEANUP_S = 10.0
 
 class CgroupIsolator(BaseIsolator):
     """Manages container cgroups. `pids_limit` is the default process limit. `sandboxes` identifies the disk for I/O
-    limits when the container's own sandbox is no longer known.
+    limits when the container's own sandbox is no longer known. `keeps` says whether a cgroup must survive its cleanup.
 
     The tree must belong to this agent alone: anything in it that belongs to no container is killed.
     """
@@ -62,7 +62,9 @@ class CgroupIsolator(BaseIsolator):
         pids_limit: int = UNLIMITED,
         sandboxes: str = "/",
         find_disk: Callable[[str], Disk] = disk_of,
+        keeps: Callable[[Cgroup], bool] = lambda _: False,
     ) -> None:
+        self._keeps = keeps
         self._tree = tree
         self._pids_limit = pids_limit
         self._sandboxes = sandboxes
@@ -261,7 +263,11 @@ class CgroupIsolator(BaseIsolator):
 
     def cleanup(self, container_id: ContainerId) -> None:
         try:
-            self._cgroup(container_id).destroy(CLEANUP_S)
+            cgroup = self._cgroup(container_id)
+            if self._keeps(cgroup):
+                cgroup.signal_kill()
+            else:
+                cgroup.destroy(CLEANUP_S)
         except CgroupError as error:
             raise IsolatorError("spawn", str(error)) from None
         except InvalidInput:

@@ -35,7 +35,7 @@ _FREE_EOFBLOCKS = 0x8080583A
 _EOFBLOCKS = struct.Struct("=5I108x")
 """struct xfs_fs_eofblocks: version, flags, user, group, project."""
 _BY_PROJECT = 8
-_XFS_MAGIC = 0x58465342
+_XFS_MAGIC, _TMPFS_MAGIC = 0x58465342, 0x01021994
 _STATFS_LONGS = 32
 """More than struct statfs has. Its first field is the file system's type."""
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -130,11 +130,20 @@ def why_no_quotas(path: Path) -> str:
 
 def is_xfs(path: Path) -> bool:
     """Whether `path` is on an XFS. Raises OSError."""
+    return _magic_of(path) == _XFS_MAGIC
+
+
+def is_in_memory(path: Path) -> bool:
+    """Whether `path` is on a tmpfs. Raises OSError."""
+    return _magic_of(path) == _TMPFS_MAGIC
+
+
+def _magic_of(path: Path) -> int:
     found = (ctypes.c_long * _STATFS_LONGS)()
     if _LIBC.statfs(os.fsencode(path), found):
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code), str(path))
-    return bool(found[0] == _XFS_MAGIC)
+    return int(found[0])
 
 
 def allocates_ahead(path: Path) -> bool:

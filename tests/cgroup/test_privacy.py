@@ -11,7 +11,12 @@ from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
 from mesos_actor.isolation.pipeline.fetch import Sources
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
-from mesos_actor.protocol.messages.containers import LaunchContainer, RecoverContainers
+from mesos_actor.protocol.messages.containers import (
+    ContainerExited,
+    ForgetContainer,
+    LaunchContainer,
+    RecoverContainers,
+)
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.privacy.test_private_containers import Bench
@@ -49,3 +54,31 @@ def test_a_private_task_is_in_its_cgroup_and_has_its_secret_but_no_key_huge_page
     assert secret == "swordfish"
     assert limited == ["0", "own"] and "PermissionError" in errors
     assert cgroup.startswith(f"0::/{tree.name}/")
+
+
+def test_memory_that_a_teams_task_leaves_to_another_counts_for_the_team(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.linux.is_in_memory", lambda _: False)  # the virtual machine's /tmp is
+    receive = "s=socket.socket(1,2);s.bind('\\0leftover');socket.recv_fds(s,1,1);time.sleep(600)"
+    send = (
+        "f=os.memfd_create('');os.posix_fallocate(f,0,96<<20);s=socket.socket(1,2)\n"
+        "while s.connect_ex('\\0leftover'):time.sleep(.1)\nsocket.send_fds(s,[b'x'],[f])"
+    )
+    bench = CgroupBench(tmp_path)
+    tree = Path("/sys/fs/cgroup") / tree_name(bench.work_dir)
+    try:
+        for name, code, mem in (("holder", receive, 32), ("maker", send, 128)):
+            command = Command(("/usr/bin/python3", "-Sc", f"import os,socket,time;{code}"))
+            launch = LaunchContainer(ContainerId(name), FrameworkId("f"), command, Resources.of(mem=mem))
+            bench.send(replace(launch, team_name="lab"))
+        bench.expect(ContainerExited, ContainerId("maker"))
+        bench.send(ForgetContainer(ContainerId("maker")))
+        ended = bench.expect(ContainerExited, ContainerId("holder"))
+        bench.send(ForgetContainer(ContainerId("holder")))
+        bench.until(lambda: not any(path.is_dir() for path in tree.iterdir()), "no cgroup is left")
+    finally:
+        bench.close()
+    tree.rmdir()
+
+    assert ended.limitation == "memory" and "keep 96 MiB" in str(ended)

@@ -193,27 +193,27 @@ class DiskIsolator(BaseIsolator):
     def _add_root(self, projects: DiskProjects, container_id: ContainerId) -> None:
         """Charge the writes to a team's image to its project. What the image has now does not count for the limit."""
         root = roots_of(self._work_dir) / directory_name("container_id", container_id)
-        with self._setting_limit():
-            if (kept := self._kept.get(container_id)) is None or kept.has_ended or not root.exists():
-                return
+        if not root.exists():
+            return
+        with _as_launch_error():  # the loop needs the lock, and a copied image may have millions of files
             found = measured(str(root))
+        with self._setting_limit():
+            if (kept := self._kept.get(container_id)) is None or kept.has_ended:
+                return
             record = kept.record = replace(kept.record, root_bytes=found.used_bytes)
             if self._ledger is None:
                 projects.limit(record.project, record.limit_bytes, record.root_bytes)
             else:
                 self._ledger.add_existing(record.project, found.used_bytes, found.entries + 1)
-            projects.assign(str(root), record.project)
             self._records.write(container_id, record)
+        with _as_launch_error():
+            projects.assign(str(root), record.project)
 
     @contextlib.contextmanager
     def _setting_limit(self) -> Iterator[None]:
         """Hold the lock, and turn an OSError into the launch's IsolatorError."""
-        try:
-            with self._lock:
-                yield
-        except OSError as error:
-            reason = "full" if error.errno in _FULL else "spawn"
-            raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None
+        with _as_launch_error(), self._lock:
+            yield
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         kept = self._kept.get(container_id)
@@ -411,3 +411,12 @@ class DiskIsolator(BaseIsolator):
         exists = set(kept)
         with self._lock:
             return [container_id for container_id in self._kept if container_id not in exists]
+
+
+@contextlib.contextmanager
+def _as_launch_error() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        reason = "full" if error.errno in _FULL else "spawn"
+        raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None

@@ -6,8 +6,11 @@ redirect or a login, and would learn the answer.
 
 from __future__ import annotations
 
+import http.client
+import io
 import ipaddress
 import socket
+from typing import cast
 
 import urllib3
 from urllib3.connection import HTTPConnection, HTTPSConnection
@@ -15,6 +18,37 @@ from urllib3.exceptions import NewConnectionError
 
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.outlet import Connect
+
+MAX_HEAD_BYTES = 32 << 10
+"""Limit on a response's status lines and headers. http.client allows 6 MiB, which take it minutes to parse."""
+
+
+class _Head:
+    """A response's file while its head is read."""
+
+    def __init__(self, file: io.BufferedReader) -> None:
+        self._file, self._left_bytes = file, MAX_HEAD_BYTES
+
+    def readline(self, size: int) -> bytes:
+        line = self._file.readline(min(size, self._left_bytes + 1))
+        self._left_bytes -= len(line)
+        if self._left_bytes < 0:
+            raise ImageError(f"the registry's answer has more than {MAX_HEAD_BYTES} bytes of headers")
+        return line
+
+    def close(self) -> None:
+        self._file.close()
+
+
+class _Response(http.client.HTTPResponse):
+    def begin(self) -> None:
+        file = self.fp
+        self.fp = head = cast(io.BufferedReader, _Head(file))
+        try:
+            super().begin()
+        finally:
+            if self.fp is head:  # otherwise it has been closed
+                self.fp = file
 
 
 def restrict(pool: urllib3.PoolManager, closed_subnet: str, loopback_port: int | None) -> None:
@@ -59,6 +93,7 @@ def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
 
 
 def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection], tls: type[HTTPSConnection]) -> None:
+    plain.response_class = tls.response_class = _Response
     pool.pool_classes_by_scheme = {
         "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),
         "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": tls}),

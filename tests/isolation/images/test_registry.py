@@ -421,3 +421,14 @@ def test_a_document_with_very_many_values_is_refused_undecoded(monkeypatch: pyte
     assert decoded(b"[1,2,3]", list[int], "it") == [1, 2, 3]
     with pytest.raises(ImageError, match="more than 2 values"):
         decoded(b"[1,2,3,", list[int], "it")
+
+
+@pytest.mark.parametrize("size_bytes", [100, 2_000])
+def test_a_teams_pull_reads_only_so_many_bytes_of_headers(
+    pull: Pull, registry: Registry, monkeypatch: pytest.MonkeyPatch, size_bytes: int
+) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.images.destinations.MAX_HEAD_BYTES", 1_000)
+    registry.fault = lambda handler, _path: handler.tell(status=404, Padding="x" * size_bytes) or True  # type: ignore[func-returns-value]
+
+    with pytest.raises(ImageError, match="answers 404" if size_bytes < 1_000 else "more than 1000 bytes of headers"):
+        pull(closed_subnet="172.30.0.0/16")

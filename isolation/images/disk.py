@@ -15,6 +15,8 @@ from mesos_actor.isolation.images.unpack import UnpackLimits
 from mesos_actor.isolation.inside import INNER_LINKS, open_inside
 from mesos_actor.isolation.pipeline.fetch import UNREADABLE, AnyReader, PrivateReader, read_if_regular
 
+MAX_NAME_LENGTH = 512
+"""Of a tarball's names and links, which the agent keeps in memory. A blob's name has about 80 characters."""
 MAX_ARCHIVE_FILES = 10_000
 """Maximum files in an image tarball, which has a few per layer."""
 MAX_ARCHIVE_BYTES = 64 << 30
@@ -100,6 +102,8 @@ class ArchiveFiles:
         for number, entry in enumerate(archive):
             if number >= MAX_ARCHIVE_FILES:
                 raise ImageError(f"{self._what}: more than {MAX_ARCHIVE_FILES} files, the bound for one image")
+            if len(entry.name) + len(entry.link) > MAX_NAME_LENGTH:
+                raise ImageError(f"{self._what}: {entry.name[:80]!r} has a name of over {MAX_NAME_LENGTH} characters")
             name = os.path.normpath(entry.name)
             if entry.is_sparse:
                 raise ImageError(f"{self._what}: {entry.name!r} was packed without its holes: pack it without --sparse")

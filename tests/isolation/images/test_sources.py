@@ -6,6 +6,7 @@ import bz2
 import gzip
 import json
 import lzma
+import tarfile
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -206,6 +207,11 @@ def test_bad_archives(tmp_path: Path) -> None:
     assert f"it has no file 'manifest.json'; name it oci-archive:{tmp_path}/saved.tar" in resolve_error(layout)
     cut = docker_archive([archive(member("a", b"1" * 5000))])[:4000]
     assert "it is cut off inside" in resolve_error(saved(tmp_path, cut))
+
+
+@pytest.mark.parametrize("entry", [member("n" * 513, b""), link("n", "t" * 512)], ids=["name", "link"])
+def test_tarball_with_a_long_name(tmp_path: Path, entry: tuple[tarfile.TarInfo, bytes]) -> None:
+    assert "a name of over 512 characters" in resolve_error(saved(tmp_path, archive(entry)))
 
 
 def test_tarball_with_too_many_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

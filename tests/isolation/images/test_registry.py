@@ -428,7 +428,7 @@ def test_a_teams_pull_reads_only_so_many_bytes_of_headers(
     pull: Pull, registry: Registry, monkeypatch: pytest.MonkeyPatch, size_bytes: int
 ) -> None:
     monkeypatch.setattr("mesos_actor.isolation.images.destinations.MAX_HEAD_BYTES", 1_000)
-    registry.fault = lambda handler, _path: handler.tell(status=404, Padding="x" * size_bytes) or True  # type: ignore[func-returns-value]
+    registry.fault = lambda handler, _path: handler.tell(status=404, Padding="x" * size_bytes) or True
 
     with pytest.raises(ImageError, match="answers 404" if size_bytes < 1_000 else "more than 1000 bytes of headers"):
         pull(closed_subnet="172.30.0.0/16")

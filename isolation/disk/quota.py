@@ -134,8 +134,8 @@ def is_xfs(path: Path) -> bool:
 
 
 def is_in_memory(path: Path) -> bool:
-    """Whether `path` is on a tmpfs. Raises OSError."""
-    return _magic_of(path) == _TMPFS_MAGIC
+    """Whether `path`, which need not exist yet, is on a tmpfs. Raises OSError."""
+    return _magic_of(next(one for one in (path, *path.parents) if one.exists())) == _TMPFS_MAGIC
 
 
 def _magic_of(path: Path) -> int:

@@ -26,6 +26,7 @@ Fields, all optional, built by plan.fields_of:
     read_only_paths  paths to make read-only
     hidden, kept     directories to cover, and those in them that stay (privacy/hiding.py)
     own_memory       with hidden: a directory to replace with an empty, writable file system in memory
+    own_copy         a directory of files to replace with a read-only copy in memory, before any volume is taken from it
     own_temporary    [sandbox, {directory: name in the sandbox}, kept paths]: a private /tmp on disk
     hidepid          with proc: it shows only the processes that the command may trace
     landlock         "required" or "optional": enter a Landlock domain
@@ -46,11 +47,12 @@ because the launcher may be older than the agent.
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from typing import Any
 
 from mesos_actor.isolation.confinement import mounts, namespaces, privileges, terminal, wait_loops
 from mesos_actor.isolation.confinement.syscalls import processor_error
+from mesos_actor.isolation.disk.exemption import within_quotas
 from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
 from mesos_actor.isolation.launcher.spawn import SpawnError
 from mesos_actor.isolation.privacy import hiding
@@ -60,7 +62,7 @@ KNOWN = frozenset(
         *("namespaces", "joined", "uid_map", "gid_map", "hostname", "loopback"),
         *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "shm_bytes", "tmp_bytes", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
-        *("hidden", "kept", "own_memory", "own_temporary", "own_sys", "hidepid", "landlock"),
+        *("hidden", "kept", "own_memory", "own_copy", "own_temporary", "own_sys", "hidepid", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal", "max_terminals"),
     )
 )
@@ -81,7 +83,7 @@ def enter(fields: dict[str, Any]) -> None:
     launcher = os.getppid()
     if fields.get("terminal"):
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)
-    kinds = fields.get("namespaces", ())
+    kinds, has_image = fields.get("namespaces", ()), bool(fields.get("root") or fields.get("overlay"))
     from_outside = "mount" in kinds and "user" in kinds and os.geteuid() == 0
     taken = mounts.Taken(fields) if from_outside else None
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
@@ -94,7 +96,10 @@ def enter(fields: dict[str, Any]) -> None:
     if fields.get("loopback"):
         namespaces.loopback_up()
     if "mount" in kinds:
-        mounts.furnish(fields, taken or mounts.Taken(fields))
+        if "own_copy" in fields:
+            hiding.replace_with_copy(fields["own_copy"])
+        with within_quotas() if has_image else nullcontext():  # the image and the task choose the directories
+            mounts.furnish(fields, taken or mounts.Taken(fields))
     if "hidden" in fields:
         hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
     if "own_temporary" in fields:
@@ -104,7 +109,7 @@ def enter(fields: dict[str, Any]) -> None:
     if fields.get("terminal"):
         terminal.take_control()
     # As in Docker, an image's user need not be able to reach the directory. On the host's files it must be.
-    cwd, has_image = fields.get("cwd", ""), bool(fields.get("root") or fields.get("overlay"))
+    cwd = fields.get("cwd", "")
     if cwd:
         _change_directory(cwd if has_image else "/")
     privileges.reduce(fields)

@@ -73,6 +73,8 @@ def with_privacy(
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
     if launch.is_of_a_team and not launch.is_only_team and "mount" in confine.get("namespaces", ()):
+        if own:  # the agent pays for the originals, and a descriptor would keep them after the task's end
+            confine["own_copy"] = own
         confine["max_terminals"] = min(max(1, launch.resources.mem_bytes() // MEM_PER_TERMINAL_BYTES), MAX_TERMINALS)
     if launch.avoids_loopback and not launch.command.image and _may_mount():
         confine["own_sys"] = True  # the host's counts the traffic of each container of the bridge network

@@ -274,6 +274,16 @@ def test_shared_memory_is_the_tasks_own(bench: Bench, user: str, container: Cont
     assert namespace != str(Path("/proc/self/ns/ipc").readlink())
 
 
+@pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
+def test_a_teams_task_can_keep_open_only_a_copy_of_its_secret(bench: Bench, user: str) -> None:
+    name = bench.launch("stat -c '%d %a %u' $MESOS_ACTOR_SECRETS/db", None, user)
+
+    device, mode, user_id = bench.output(name).split()
+
+    original = (bench.work_dir / "secrets" / name / "db").stat()
+    assert int(device) != original.st_dev and (mode, int(user_id)) == ("400", original.st_uid)
+
+
 @pytest.mark.parametrize("container", [None, ContainerSpec()])
 @pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
 def test_terminals_are_the_tasks_own_and_limited(bench: Bench, user: str, container: ContainerSpec | None) -> None:

@@ -12,6 +12,8 @@ from mesos_actor.isolation.pipeline.isolator import Limitation
 
 FIRST_PROJECT, LAST_PROJECT = 5_000, 10_000
 """Project ids that are the agent's own (Mesos: --xfs_project_range)."""
+IMAGE_PROJECTS = range(1 << 28, 1 << 29)
+"""Project ids of teams' image stores."""
 TEAM_PROJECTS = range(1 << 29, 1 << 30)
 """Project ids of teams' sandboxes. There are more than any team can use up."""
 FIRST_VOLUME_PROJECT, LAST_VOLUME_PROJECT = 1 << 30, (1 << 32) - 2

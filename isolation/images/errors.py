@@ -8,7 +8,7 @@ from mesos_actor.protocol.errors import InvalidInput
 
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
-TEAM_FIX = "end tasks of this team that use other images, or raise the agent's team_images_max_bytes"
+TEAM_FIX = "end tasks of this team that use other images or their files, or raise the agent's team_images_max_bytes"
 
 
 class ImageError(InvalidInput):

@@ -35,6 +35,7 @@ from mesos_actor.isolation.images.errors import TEAM_FIX, Cancelled, ImageError,
 from mesos_actor.isolation.images.garbage import ImageFacts, LayerFacts, to_remove
 from mesos_actor.isolation.images.layer import LayerOrder, Unpack, unpack_here
 from mesos_actor.isolation.images.manifest import ImageConfig
+from mesos_actor.isolation.images.project import add_to_project, evicted_bytes
 from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer
 from mesos_actor.isolation.images.source import ImageSource, LayerBlob
 from mesos_actor.isolation.images.unpack import Unpacked, UnpackLimits, checked_record_bytes
@@ -106,6 +107,8 @@ class ImageStore:
         self._max_image_bytes = max_image_bytes
         #: For a team's store: the limit on the images in use, and on their copies.
         self.team_max_bytes: int | None = None
+        #: What the team's evicted layers still took at the latest unpack or collection. It counts as in use.
+        self._evicted_bytes = 0
         self._decompressing = threading.Lock()
 
     def open(self) -> None:
@@ -253,9 +256,10 @@ class ImageStore:
             self._collect(self.team_max_bytes // (2 if adds_layers else 1), evicted)
             for name in sorted((self._root / "names").iterdir(), key=os.path.getmtime)[:-MAX_TEAM_NAMES]:
                 name.unlink()
-            room_bytes = max(0, self.team_max_bytes - self._held_bytes(self._holds()))
         remove_all(evicted)
-        return room_bytes
+        with self._locked():
+            self._evicted_bytes = evicted_bytes(self._root, self._size_bytes)
+            return max(0, self.team_max_bytes - self._held_bytes(self._holds()) - self._evicted_bytes)
 
     @contextlib.contextmanager
     def _staging(self) -> Iterator[Path]:
@@ -277,6 +281,8 @@ class ImageStore:
         what = f"image {reference!r}: layer {layer.diff_id[:19]}"
         files = staging / layer.diff_id.replace(":", "-") / "fs"
         files.mkdir(parents=True, mode=0o700)
+        if room_bytes is not None:
+            add_to_project(self._root, files)
         order = LayerOrder(
             what=what,
             path=str(files),
@@ -339,7 +345,8 @@ class ImageStore:
             if self.team_max_bytes is not None:
                 text, holds = image_id + _COPY * is_copied, self._holds()
                 is_free = not is_copied and text in holds
-                if not is_free and (needed := self._held_bytes([*holds, text])) > self.team_max_bytes:
+                needed = 0 if is_free else self._held_bytes([*holds, text]) + self._evicted_bytes * is_copied
+                if needed > self.team_max_bytes:
                     what = "a copy of this image, which overlayfs cannot mount" if is_copied else "this image"
                     raise ImageError(f"with {what}, {needed} bytes are in use; {TEAM_FIX} ({self.team_max_bytes})")
             path.write_text(text)
@@ -393,6 +400,8 @@ class ImageStore:
         unreferenced layers. Does nothing during an unpack."""
         try:
             with self._unpacking(None), self._staging() as staging, self._locked():
+                if self.team_max_bytes is not None:
+                    self._evicted_bytes = evicted_bytes(self._root, self._size_bytes)
                 return self._collect(min(max_bytes, self.team_max_bytes or max_bytes), staging)
         except Cancelled:
             with self._locked():

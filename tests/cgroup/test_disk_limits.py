@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -21,6 +22,7 @@ from mesos_actor.isolation.disk.limit import FIRST_PROJECT
 from mesos_actor.isolation.disk.projects import DiskProjects
 from mesos_actor.isolation.disk.quota import ProjectQuotas, allocates_ahead, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
+from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.linux import LinuxContainerizer
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
 from mesos_actor.isolation.removal import remove_tree
@@ -42,6 +44,9 @@ from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import FRAMEWORK, RealBench
+from tests.isolation.images.image_files import archive, member
+from tests.isolation.images.test_caches import large, limited
+from tests.isolation.images.test_store import MemorySource
 
 pytestmark = pytest.mark.cgroup
 
@@ -229,6 +234,36 @@ def test_root_keeps_to_a_quota_only_when_it_asks_to(ext4: Path) -> None:
         file.write_bytes(bytes(2 * MIB))
 
     assert file.write_bytes(bytes(2 * MIB)) == 2 * MIB
+
+
+def test_the_directories_that_an_image_needs_are_made_within_its_quota(ext4: Path) -> None:
+    (root := ext4 / "root").mkdir()
+    with closing(DiskProjects(quotas := ProjectQuotas(str(ext4)))) as projects:
+        quotas.set_limit(projects.give_to_team(str(root)), MIB, 3)
+    fields = {"namespaces": ["mount"], "root": str(root), "directories": ["/a/b/c/d"]}
+    program = f"from mesos_actor.isolation.confinement.entry import enter; enter({fields})"
+
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+
+    assert "quota exceeded" in done.stderr and len(list(root.rglob("*"))) == 2
+
+
+def test_an_evicted_layer_counts_for_its_team_while_one_of_its_files_is_open(ext4: Path) -> None:
+    caches = limited(ext4 / "images")
+    store = caches.of("lab")
+    store.add(MemorySource(archive(member("kept", b"x" * 400_000))), "first")
+
+    with next(ext4.rglob("kept")).open("rb"):
+        with pytest.raises(ImageError, match="bytes that are left"):
+            store.add(large("a"), "second")
+        caches.of("ads").add(large("a"), "second")
+        image = store.add(MemorySource(archive(member("small", bytes(60_000)))), "small")
+        with pytest.raises(ImageError, match="a copy of this image"):
+            store.hold(image.image_id, "c", is_copied=True)
+
+    store.collect(MIB)
+    assert store.hold(image.image_id, "c", is_copied=True)
+    store.add(large("a"), "second")
 
 
 @pytest.mark.usefixtures("_only_in_the_machine")

@@ -66,9 +66,9 @@ class AgentAssembly:
         self.config = config
         self._has_master = has_master
         self._log = log
-        self.downloads = Downloads(config.agent_settings(Resources(), masters=()))
         low_bytes = config.agent_settings(Resources(), masters=()).disk_low_bytes
         self.ledger = DiskLedger(config.directory("both" if has_master else "agent"), low_bytes)
+        self.downloads = Downloads(config.agent_settings(Resources(), masters=()), self.ledger)
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None

@@ -63,8 +63,6 @@ class DiskLedger:
         self._work_dir = work_dir.absolute()
         self.low_bytes = low_bytes
         """The agent's `disk_low_bytes`."""
-        self.download_bytes: Callable[[Path], int] = lambda _sandbox: 0
-        """Returns the size of a sandbox's download, which counts for it although it is outside."""
         self._space = space
         self.is_used = False
         """Whether there has been an account. `balance` must then be called regularly."""
@@ -133,6 +131,23 @@ class DiskLedger:
                 if self._balancing.locked():
                     self._closed[project] = account
                 self._quotas.set_limit(project, *CLOSED)
+
+    def has_account(self, sandbox: Path) -> bool:
+        """Whether this run of the agent has opened an account for `sandbox`, and not closed it."""
+        with self._changed:
+            return any(account.sandbox == sandbox for account in self._accounts.values())
+
+    def take_over(self, descriptor: int) -> bool:
+        """Take a complete file out of its project, if what is not lent covers the room that the project gets back.
+        Returns whether it did. Call it on a thread."""
+        with self._balancing:  # a running balance has measured the file in its project
+            size_bytes = os.fstat(descriptor).st_blocks * 512
+            with self._changed:
+                if size_bytes > self._unlent[0] and not self.is_tolerated:
+                    return False
+                self._unlent[0] -= size_bytes
+            self._quotas.assign(descriptor, 0)
+            return True
 
     def _set(self, project: int, account: _Account, limits: Amounts) -> bool:
         """Set the quota of an open account. Returns whether that has changed it."""
@@ -223,9 +238,9 @@ class DiskLedger:
         volumes = {project: self._volume(project) for project in self._volume_projects()}
         accounts |= volumes
         # Tasks write and delete meanwhile. The lower usage is safe for lending, the higher one for making room.
-        before = {project: self._usage(project, one) for project, one in accounts.items()}
+        before = {project: self._quotas.usage(project) for project in accounts}
         space = self._space(self._work_dir)
-        usages = {project: (before[project], self._usage(project, one)) for project, one in accounts.items()}
+        usages = {project: (before[project], self._quotas.usage(project)) for project in accounts}
         with self._changed:
             self._inode_bytes = max(BYTES_PER_INODE, space.inodes and space.size_bytes // space.inodes)
             accounts = volumes | self._closed | self._accounts
@@ -265,10 +280,6 @@ class DiskLedger:
     def _volume(self, project: int) -> _Account:
         size_bytes = self._quotas.limit_bytes(project)
         return _Account("", size_bytes, size_bytes, [size_bytes, size_bytes // self._inode_bytes])
-
-    def _usage(self, project: int, account: _Account) -> Amounts:
-        used_bytes, used_inodes = self._quotas.usage(project)
-        return used_bytes + (self.download_bytes(account.sandbox) if account.sandbox else 0), used_inodes
 
 
 def _sizes(requested_bytes: int, limit_bytes: int | None, root_bytes: int) -> tuple[int, int]:

@@ -2,6 +2,9 @@
 
 A download goes to a file without a name, and the cache keeps that file open. So no task can find or change an entry,
 and nothing is left after the agent's exit. Mesos too starts with an empty cache.
+
+If the ledger has the sandbox's account, the file is written within that quota. It leaves the quota only for the cache
+or to be unpacked, and only if the ledger has room that no other quota covers.
 """
 
 from __future__ import annotations
@@ -12,11 +15,12 @@ import os
 import shutil
 import threading
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from io import BufferedRandom, BufferedReader
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from mesos_actor.isolation.disk.ledger import DiskLedger
 from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
 from mesos_actor.isolation.pipeline.helper_process import Failed, run_apart
@@ -38,6 +42,10 @@ User = tuple[int, int, list[int]] | None
 """User id, group id and groups; None for the agent's own."""
 
 
+class Charged(BufferedReader):
+    """A download that counts for its sandbox's quota. Nothing else has it, so it can be linked instead of copied."""
+
+
 def verify(source: Opened, sha256: str) -> None:
     """Raise FetchError if `sha256` is given and is not the file's digest. Rewinds the file."""
     if sha256 and (digest := hashlib.file_digest(source, "sha256").hexdigest()) != sha256:
@@ -48,17 +56,18 @@ def verify(source: Opened, sha256: str) -> None:
 class Downloads:
     """The downloads of one agent. Thread-safe. Without `settings`, nothing is cached."""
 
-    def __init__(self, settings: ContainerSettings | None = None) -> None:
+    def __init__(self, settings: ContainerSettings | None = None, ledger: DiskLedger | None = None) -> None:
         self.settings = settings or ContainerSettings(fetcher_cache_bytes=0)
+        self._ledger = ledger
         self._changed = threading.Condition()
         #: (principal, URL, checksum) -> (descriptor, size in bytes), least recently used first
         self._entries: dict[Key, tuple[int, int]] = {}
         self._claimed: set[Key] = set()
-        #: The latest download of each sandbox, while its fetch uses it.
+        #: The latest download of each sandbox, while its fetch uses it and its quota does not count it.
         self._in_use: WeakValueDictionary[Path, Opened] = WeakValueDictionary()
 
     def size_bytes(self, sandbox: Path) -> int:
-        """The size of the file that is being downloaded for `sandbox` or copied into it, which no scan finds."""
+        """The size of the file that is being downloaded for `sandbox` or copied into it, outside its quota."""
         file = self._in_use.get(sandbox)
         with contextlib.suppress(ValueError, OSError):  # the fetch has closed it
             return 0 if file is None else os.fstat(file.fileno()).st_size
@@ -73,14 +82,18 @@ class Downloads:
         principal: str = "",
         user: User = None,
         avoids_loopback: bool = False,
-        outlet: Outlet | None = None,
+        outlet: Callable[[], Outlet | None] = lambda: None,
     ) -> Opened:
         """Return the verified content of `uri`, from the cache or downloaded to the file system of `sandbox`. Blocks.
-        Concurrent requests for a cacheable file share one download, which connects as `user`, from `outlet` if given,
-        and with `avoids_loopback` not to the host's loopback. Raises FetchError, OSError."""
-        access = {"user": user, "avoids_loopback": avoids_loopback, "outlet": outlet}
-        if not uri.cache:
+        Concurrent requests for a cacheable file share one download, which connects as `user`, from the network that
+        `outlet` then returns, and with `avoids_loopback` not to the host's loopback. Raises FetchError, OSError."""
+
+        def download() -> Opened:
+            access = {"user": user, "avoids_loopback": avoids_loopback, "outlet": outlet()}
             return self._download(uri, sandbox, max_bytes, cancelled, access)
+
+        if not uri.cache:
+            return download()
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
         disk_bytes = shutil.disk_usage(sandbox.parent).total  # the sandbox itself would report its project quota
         limit_bytes = min(self.settings.fetcher_cache_bytes, disk_bytes // DISK_SHARE)
@@ -90,8 +103,8 @@ class Downloads:
                 if key in self._entries:
                     self._entries[key] = self._entries.pop(key)
                     return _reopened(self._entries[key][0])
-            file = self._download(uri, sandbox, max_bytes, cancelled, access)
-            if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
+            file = download()
+            if not isinstance(file, Charged) and (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:
                     self._entries[key] = os.dup(file.fileno()), size_bytes
                     self.shrink(limit_bytes)
@@ -133,18 +146,27 @@ class Downloads:
             "stall_s": self.settings.fetcher_stall_timeout_ms / 1_000,
             "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
         }
-        with tempfile.TemporaryFile(dir=sandbox.parent) as file:
-            self._in_use[sandbox] = file
+        ledger = self._ledger if self._ledger is not None and self._ledger.has_account(sandbox) else None
+        with _linkable_file(sandbox) if ledger else tempfile.TemporaryFile(dir=sandbox.parent) as file:
+            if ledger is None:
+                self._in_use[sandbox] = file
             try:
                 run_apart(_PROGRAM, order, file, "/", cancelled, is_file=True)
             except Failed as error:
                 raise FetchError(str(error), error.full) from None
             with _reopened(file.fileno()) as content:
                 verify(content, uri.sha256)
+            if ledger is not None and not ((uri.cache or uri.extract) and ledger.take_over(file.fileno())):
+                return Charged(_reopened(file.fileno()).detach())
             self._in_use[sandbox] = content = _reopened(file.fileno())
             return content
 
 
-def _reopened(descriptor: int) -> Opened:
+def _linkable_file(directory: Path) -> BufferedRandom:
+    """Create a file without a name. Unlike one of `tempfile`, it can get a name later."""
+    return open(os.open(directory, os.O_TMPFILE | os.O_RDWR | os.O_NOFOLLOW, 0o600), "w+b")
+
+
+def _reopened(descriptor: int) -> BufferedReader:
     """Open the file again: read-only, and with a position of its own."""
     return open(f"/proc/self/fd/{descriptor}", "rb")

@@ -10,7 +10,7 @@ import contextlib
 import os
 import stat
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
@@ -19,7 +19,7 @@ from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.inside import open_through
 from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.archive_process import ArchiveOrder, unpack_apart
-from mesos_actor.isolation.pipeline.downloads import Downloads, Opened, User, verify
+from mesos_actor.isolation.pipeline.downloads import Charged, Downloads, Opened, User, verify
 from mesos_actor.isolation.pipeline.fetch_target import (
     TAR_ENDINGS,
     ZIP_ENDINGS,
@@ -114,8 +114,8 @@ class Sources(NamedTuple):
     """Whether downloads connect as the task's user, so that the host's firewall can tell teams apart."""
     avoids_loopback: bool = False
     """Whether downloads may not connect to the host's loopback, which the task itself cannot reach."""
-    outlet: Outlet | None = None
-    """The network from which downloads connect; None for the host's."""
+    outlet: Callable[[], Outlet | None] = lambda: None
+    """Returns the network from which downloads connect; None for the host's. Not called for a cached file."""
 
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
@@ -310,7 +310,11 @@ def _store(
     if not uri.extract:
         of_file = stat.S_IMODE(os.fstat(source.fileno()).st_mode) if uri.data is None else 0
         parts = below or relative_parts(name, "the file's name")
-        target.write(parts, source, of_file | 0o644 | (0o111 if uri.executable else 0))
+        mode = of_file | 0o644 | (0o111 if uri.executable else 0)
+        if isinstance(source, Charged):
+            target.link(parts, source.fileno(), mode)
+        else:
+            target.write(parts, source, mode)
         name, below = parts[-1], ()
         if not (uri.auto_extract and is_archive(name)):
             return

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import os
 import threading
 from collections.abc import Callable, Sequence
@@ -163,14 +164,13 @@ class Preparation:
         rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
         if (reader := host_identity(launch)) is not None:
             rights = (reader.user_id, min(reader.groups), reader)
-        has_downloads = any(uri.is_download for uri in uris)
-        with self._isolation.outlet(launch) if has_downloads else contextlib.nullcontext() as outlet:
+        with contextlib.ExitStack() as stack:
             sources = self._sources._replace(
                 private=launch.private,
                 is_of_a_team=launch.is_of_a_team,
                 has_rivals=launch.has_rivals,
                 avoids_loopback=launch.avoids_loopback,
-                outlet=outlet,
+                outlet=functools.cache(lambda: stack.enter_context(self._isolation.outlet(launch))),
             )
             with within_quotas() if launch.has_rivals else contextlib.nullcontext():
                 fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)

@@ -95,6 +95,7 @@ JOINS = {
     "removal._opened_up": "a number in /proc",
     "pipeline/fetch._real_path": "a number in /proc",
     "pipeline/fetch.read_if_regular": "a number in /proc",
+    "pipeline/fetch_target.link": "a number in /proc",
     "pipeline/downloads._reopened": "a number in /proc",
     "images/caches.of": "a digest of the team's name",
     "images/registry.__init__": "a URL",

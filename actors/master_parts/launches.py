@@ -149,7 +149,7 @@ class Launches:
         if later:
             allocation = Allocation(framework.framework_id, agent_id, role, rest)
             self.offers.idle.returned(ctx, oldest, rest)
-            offer = self.outstanding.issue(allocation, grant.agent.info, (), ctx.now_us)
+            offer = self.outstanding.issue(allocation, grant.agent.info, (), ctx.now_us, is_accepted=True)
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
             self.sessions.go_on_later(ctx, framework, replace(message, offer_ids=(offer.offer_id,), operations=later))
         elif rest:

@@ -303,7 +303,7 @@ class Offers:
     def _is_wanted(self, ctx: Context, offer_id: OfferId) -> bool:
         """Whether to rescind an offer early: its framework is in doubt, or is late while another one waits."""
         found = self.outstanding.get(offer_id)
-        if found is None or not hasattr(self.allocator, "claimants"):
+        if found is None or found.is_accepted or not hasattr(self.allocator, "claimants"):
             return False
         holder = self.cluster.frameworks[found.framework_id]
         if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):

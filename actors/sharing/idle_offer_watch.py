@@ -69,8 +69,9 @@ class IdleOfferWatch:
                 yield offer
 
     def _offers_of(self, team: str, agent_id: AgentId) -> list[Offer]:
+        """The team's unanswered offers on the agent."""
         there = filter(None, map(self._outstanding.get, self._outstanding.of_agent(agent_id)))
-        return [one.offer for one in there if _team_of(one.offer) == team]
+        return [one.offer for one in there if _team_of(one.offer) == team and not one.is_accepted]
 
     def _keeps_others(self, team: str, agent_id: AgentId, unused: Resources = NOTHING) -> bool:
         """Whether another team waits for the sum of `unused` and the team's offers on the agent. Each offer alone may

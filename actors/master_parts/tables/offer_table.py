@@ -27,6 +27,9 @@ class Outstanding(msgspec.Struct, frozen=True):
     offer: Offer
     framework_id: FrameworkId
     expires_us: int
+    is_accepted: bool = False
+    """Whether this is the rest of an accepted offer, whose launches wait for their turn in the master. Its framework
+    has answered, so it is not rescinded early for another one that waits."""
 
 
 class OfferTable:
@@ -52,7 +55,7 @@ class OfferTable:
         if later_us := timeout_us - self.timeout_us:
             self.timeout_us = timeout_us
             for offer, one in self._all.items():
-                self._all[offer] = Outstanding(one.offer, one.framework_id, one.expires_us + later_us)
+                self._all[offer] = msgspec.structs.replace(one, expires_us=one.expires_us + later_us)
 
     def __len__(self) -> int:
         return len(self._all)
@@ -65,6 +68,7 @@ class OfferTable:
         now_us: int,
         unavailability: Unavailability | None = None,
         shared_volumes: Resources = Resources(),  # noqa: B008 - frozen
+        is_accepted: bool = False,
     ) -> Offer:
         """Create an offer from an allocation."""
         number = self._number
@@ -84,7 +88,7 @@ class OfferTable:
             shared_volumes=shared_volumes,
             max_queued=max_queued(agent),
         )
-        self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us)
+        self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us, is_accepted)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None
         self._of_agent.setdefault(allocation.agent_id, {})[new.offer_id] = None
         self.changes.note(new.offer_id)

@@ -39,6 +39,9 @@ CHANGEABLE = {
 }
 """Option that can be changed when a batch is resubmitted -> its task field."""
 
+MAX_NAME_CHARS = 48
+"""How much of a name becomes a part of the tasks' ids."""
+
 AFTER_DASHES = "mesos-actor.after-dashes"
 
 Given = partial[dict[str, Any]]
@@ -134,7 +137,9 @@ def one_command(
             metavar="N", help="Ports for each task; their numbers are in PORT0, PORT1, …", parser=whole(0, 100)
         ),
     ] = 0,
-    name: Annotated[str, typer.Option(help="What people see; by default the program's name.")] = "",
+    name: Annotated[
+        str, typer.Option(help="Of the job, and the start of its tasks' ids; by default the program's.")
+    ] = "",
     env: Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help="A variable; may be repeated.")] = None,
     secret: Annotated[
         list[str] | None,
@@ -291,7 +296,7 @@ def one_command(
     program = _of_image(image) if not command else "run" if command == [RUN_ITEM] else _program(command[0])
     group: dict[str, Any] = {
         # A random suffix lets `logs` and `kill` distinguish runs of the same program.
-        "name": f"{program}-{os.urandom(3).hex()}",
+        "name": f"{plain_name(name[:MAX_NAME_CHARS], program) if name else program}-{os.urandom(3).hex()}",
         "cpus": cpus,
         "mem": mem,
         "disk": disk,
@@ -350,13 +355,13 @@ def told_of_one(error: InvalidInput, batch: dict[str, Any], word: str) -> Invali
 
 def _program(text: str) -> str:
     """Derive a display name that needs no quoting from the program's name."""
-    return plain_name(Path(text.split()[0]).name[:48], "run") if text.split() else "run"
+    return plain_name(Path(text.split()[0]).name[:MAX_NAME_CHARS], "run") if text.split() else "run"
 
 
 def _of_image(image: str) -> str:
     """Derive a display name from an image: `python` for `docker.io/library/python:3.12`."""
     last = image.rstrip("/").rpartition("/")[2]
-    return plain_name(re.split("[:@]", last)[0][:48], "run")
+    return plain_name(re.split("[:@]", last)[0][:MAX_NAME_CHARS], "run")
 
 
 def _variable(text: str) -> tuple[str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import io
+from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,16 +15,26 @@ from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.apps.cli import app
 from mesos_actor.apps.cli.submission import batches
 from mesos_actor.apps.cli.submission.one_command import one_command
+from mesos_actor.protocol.messages.values import Task
 from tests.actors.schedulers.test_batch_state import offer
+
+
+def launched(*words: str, **options: Any) -> Sequence[Task]:
+    parameters = list(inspect.signature(one_command).parameters.values())[1:]
+    given = {parameter.name: parameter.default for parameter in parameters} | options
+    return BatchState(batch_spec(one_command(words, **given))).place(offer("cpus:99;mem:99999"))
 
 
 def commands(*words: str, **options: Any) -> list[tuple[tuple[str, ...], bool, str]]:
     """(argument vector, whether it is a shell's line, item) of each task that is launched."""
-    parameters = list(inspect.signature(one_command).parameters.values())[1:]
-    given = {parameter.name: parameter.default for parameter in parameters} | options
-    tasks = BatchState(batch_spec(one_command(words, **given))).place(offer("cpus:99;mem:99999"))
-    made = [task.command for task in tasks]
+    made = [task.command for task in launched(*words, **options)]
     return [(one.argv, one.shell, one.env.get("MESOS_ACTOR_ITEM", "")) for one in made if one is not None]
+
+
+@pytest.mark.parametrize(("name", "shown"), [("", "wc"), ("report", "report"), ("r" * 60, "r" * 48)])
+def test_a_tasks_id_begins_with_the_name_of_its_run(name: str, shown: str) -> None:
+    (task,) = launched("/usr/bin/wc", name=name)
+    assert task.task_id.rpartition("-")[0] == shown
 
 
 def test_words_of_a_shell_array_are_items(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -98,7 +98,7 @@ def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
 
 def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     """Like `_named`. A name that ends in a top-level role is only for that role's frameworks, and for those of
-    principals with the right `all`. Only these also keep a name that several teams have."""
+    principals with the right `all`. A name that several teams have is for these, or else for the viewer's team."""
     access = cluster.access
     listed = {ending_of((role,)) for role in access.top_roles}
 
@@ -122,8 +122,11 @@ def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sou
         qualified = list(filter(is_in_role, _named(viewer, cluster, wanted.removesuffix(ending))))
         found = qualified or [source for source in found if is_in_role(source) or is_operators(source)]
         found = list(filter(is_entitled, found)) or found  # a former member's framework keeps its role
-    is_disputed = len({access.home_of(source[0].info.principal) for source in found}) > 1
-    return list(filter(is_operators, found)) if is_disputed else found
+    teams = [access.home_of(source[0].info.principal) for source in found]
+    if len(set(teams)) < 2:
+        return found
+    own = [source for source, team in zip(found, teams, strict=True) if team == access.home_of(viewer.principal)]
+    return list(filter(is_operators, found)) or own
 
 
 def _is_registered(framework: FrameworkEntry, task_name: str) -> bool:

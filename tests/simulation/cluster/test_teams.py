@@ -555,6 +555,9 @@ def test_each_team_has_its_own_names_of_services() -> None:
 
     assert [resolved(who, "db") for who in ("wendy", "bob", "intruder")] == [{first}, {second}, set()]
     assert [resolved("olga", name) for name in ("db.web", "db.ads")] == [{first}, {second}]
+    sim.clients.ask(lambda name: ChangeAccess(name, (rule("bob", rights="view"),)))
+    sim.until(lambda: sim.leader.cluster.access.sees_all("bob"))
+    assert [resolved(who, "db") for who in ("bob", "olga")] == [{second}, set()]
     assert submit(sim, "service", spec | {"role": "ads"}, "alice") == second != first
     assert "another principal" in ask(sim, "bob", submission(sim, "service", spec | {"role": "ads/b"})).text
 

@@ -3,8 +3,11 @@ figure 3 of the Raft paper, checked after every event of a master's process."""
 
 from __future__ import annotations
 
+import math
+
 from mesos_actor.protocol.ids import OperationId
-from mesos_actor.protocol.messages.raft import Appended, AppendEntries, ChunkTaken, InstallChunk, Vote
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.raft import Appended, AppendEntries, ChunkTaken, InstallChunk, TakeOver, Vote
 from mesos_actor.protocol.messages.registry import Committed, Leading, Propose
 from mesos_actor.raft.state_machine import decode_proposal
 from mesos_actor.simulation.checks.base import ClusterInvariant
@@ -32,6 +35,46 @@ class OneLeaderATerm(ClusterInvariant):
             engine = master.replica.engine
             if engine.leads and self._leaders.setdefault(engine.term, event.host) != event.host:
                 self.fail(f"{event.host} and {self._leaders[engine.term]} both lead in term {engine.term}")
+
+
+class LeadersGetTheirTime(ClusterInvariant):
+    """A follower starts an election only after its leader has been silent for the election timeout, which is longer
+    among several teams; unless it has lost a link, or was asked to take over."""
+
+    name = "leaders-get-their-time"
+    looks_at = ("port_timer", "start", "link_lost", AppendEntries, Vote, TakeOver)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: host -> (the term, the time on its own clock) of its leader's last message
+        self._heard: dict[str, tuple[int, float]] = {}
+        #: host -> the last term in which it was asked to take over
+        self._asked: dict[str, int] = {}
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, TakeOver):
+            self._asked[event.host] = max(self._asked.get(event.host, 0), message.origin.term)
+        elif event.kind in ("start", "link_lost"):
+            self._heard.pop(event.host, None)
+        elif isinstance(message, AppendEntries) or event.host in self._heard:
+            master = self.sim.master_on.get(event.host)
+            if master is not None and master.up:
+                self._judge(master, message)
+
+    def _judge(self, master: SimMaster, message: Message | None) -> None:
+        replica = master.replica
+        engine = replica.engine
+        if engine.state == "follower":
+            if isinstance(message, AppendEntries) and message.origin.term == engine.term:
+                self._heard[master.name] = (engine.term, replica.now_s)
+            return
+        term, heard_s = self._heard.pop(master.name, (-1, -math.inf))
+        timing, is_shared = master.settings.timing, replica.machine.state.access.team_count > 1
+        timeout_ms = replica.election_timeout_ms or (timing.teams_election_ms if is_shared else timing.election_min_ms)
+        silent_ms = (replica.now_s - heard_s) * 1_000
+        if engine.term == term + 1 and self._asked.get(master.name) != term and silent_ms < timeout_ms:
+            self.fail(f"{master.name} starts an election after {silent_ms:.0f} of {timeout_ms} ms of silence")
 
 
 class OneHistory(ClusterInvariant):
@@ -121,5 +164,5 @@ class RegistryIsLinearizable(ClusterInvariant):
             self.fail(problem)
 
 
-REGISTRY = (OneLeaderATerm, OneHistory, RegistryIsLinearizable)
+REGISTRY = (OneLeaderATerm, LeadersGetTheirTime, OneHistory, RegistryIsLinearizable)
 """The registry invariants that `cluster` checks."""

@@ -33,7 +33,7 @@ class SimMaster:
         self.name = name
         self.member = f"10.0.0.{number + 1}:5050"
         self._members = tuple(f"10.0.0.{n + 1}:5050" for n in range(count))
-        self._settings = settings
+        self.settings = settings
         self._how: Start = "initialize"
         self.applied: list[tuple[int, int, bytes]] = []
         """(index, term, data) of every entry that any of its processes has applied, in order."""
@@ -72,7 +72,7 @@ class SimMaster:
     def _open(self) -> RegistryPort:
         how = "open" if read_identity(self.host.files) is not None else self._how
         return RegistryPort(
-            self.host.open_files, self.member, self._members, how, settings=self._settings, observe=self._observe
+            self.host.open_files, self.member, self._members, how, settings=self.settings, observe=self._observe
         )
 
     def _observe(self, index: int, term: int, data: bytes) -> None:

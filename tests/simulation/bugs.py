@@ -66,6 +66,7 @@ from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.operator_requests import OperatorRequests
 from mesos_actor.raft.pysyncobj_core import Engine
+from mesos_actor.raft.replica import Replica
 from mesos_actor.simulation.cluster.agents import SimAgent
 
 Bug = Callable[[pytest.MonkeyPatch], None]
@@ -325,6 +326,11 @@ def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(Engine, "consider", consider_anew)
     patch.setattr(Journal, "setCurrentTerm", set_current_term)
+
+
+def the_leader_of_teams_gets_no_more_time(patch: pytest.MonkeyPatch) -> None:
+    """(As it was.) The election timeout does not depend on the access table."""
+    patch.setattr(Replica, "grace_s", 0.0)
 
 
 def syncs_do_nothing(patch: pytest.MonkeyPatch) -> None:

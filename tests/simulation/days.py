@@ -11,6 +11,7 @@ from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import Chances, Run, SeededPlan, cluster, workload
+from tests.raft.test_election_timeout import led
 from tests.simulation.workloads import HALF_CPU, Holder, Jobs, One, Worker, worker
 
 
@@ -141,6 +142,13 @@ def leaders_die() -> None:
                 leader.crash()
                 sim.run(0.5)
                 leader.start()
+
+
+def the_leader_of_teams_takes_a_long_step() -> None:
+    """Longer than the election timeout of one team, and shorter than that of several."""
+    sim, leader = led(teams=2, setting_ms=0)
+    leader.host.pause(2_000_000)
+    sim.run(2.5)
 
 
 def the_registry_is_read() -> None:

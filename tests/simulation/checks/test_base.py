@@ -143,6 +143,11 @@ def restart() -> None:
             "nobody-waits-in-vain",
         ),
         (bugs.votes_are_given_twice, days.leaders_die, "one-leader-a-term"),
+        (
+            bugs.the_leader_of_teams_gets_no_more_time,
+            days.the_leader_of_teams_takes_a_long_step,
+            "leaders-get-their-time",
+        ),
         (bugs.syncs_do_nothing, days.all_lose_power, "one-history"),
         (bugs.checksums_are_not_compared, days.a_bit_rots, "one-history"),
         (bugs.ended_tasks_are_not_read_back, days.everybody_is_restarted, "ends-are-remembered"),

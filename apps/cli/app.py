@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import os
 import sys
 
@@ -98,6 +99,21 @@ def _check_environment() -> None:
         known_variables(os.environ)
 
 
+def _keep_only(app: typer.Typer, words: list[str]) -> None:
+    """Remove the commands that these words do not call, so that Typer does not build them. Keeps all commands of a
+    level on which the words name none, for its help and its errors."""
+    name = next(iter(words), "")
+    if called := [one for one in app.registered_commands if _name_of(one) == name]:
+        app.registered_commands, app.registered_groups = called, []
+    elif groups := [one for one in app.registered_groups if one.name == name]:
+        app.registered_commands, app.registered_groups = [], groups
+        if (group := groups[0].typer_instance) is not None:
+            _keep_only(group, words[1:])
+    for one in (*app.registered_commands, app.registered_callback):
+        if one is not None and one.callback is not None:  # Typer would evaluate them several times
+            one.callback.__annotations__ = inspect.get_annotations(one.callback, eval_str=True)
+
+
 def run(arguments: list[str]) -> None:
     """Run one command line; ends the process with its status."""
     completing = COMPLETE_VARIABLE in os.environ
@@ -112,8 +128,7 @@ def run(arguments: list[str]) -> None:
 
         name = typed_command()
     app = application(name)
-    if called := [one for one in app.registered_commands if _name_of(one) == name]:
-        app.registered_commands, app.registered_groups = called, []
+    _keep_only(app, [name] if completing else arguments)
     command = typer.main.get_command(app)
     if completing:
         from mesos_actor.apps.cli.completion import add_completion

@@ -15,11 +15,10 @@ from mesos_actor.apps.terminal.listing import listing
 if TYPE_CHECKING:
     from mesos_actor.runtime.registry_client import Standing
 
-masters_group = typer.Typer()
-
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands."""
+    masters_group = typer.Typer()
     masters_group.callback(invoke_without_command=True)(show_masters)
     masters_group.command()(transfer)
     app.add_typer(masters_group, name="masters")

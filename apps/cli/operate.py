@@ -16,11 +16,10 @@ from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.runtime.progress import activity
 
-service = typer.Typer(help="Keep N copies of a task running: apply, list, scale, rollback.", no_args_is_help=True)
-
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands."""
+    service = typer.Typer(help="Keep N copies of a task running: apply, list, scale, rollback.", no_args_is_help=True)
     for command in (apply, list_services, scale, restart, retry, rollback, remove):
         service.command(name="list" if command is list_services else None)(command)
     app.add_typer(service, name="service")

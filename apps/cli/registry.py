@@ -19,11 +19,10 @@ if TYPE_CHECKING:
     from mesos_actor.raft.backup import Backup
     from mesos_actor.runtime.registry_client import RegistryText
 
-registry = typer.Typer(help="What the masters keep: show, export, import.", no_args_is_help=True)
-
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands."""
+    registry = typer.Typer(help="What the masters keep: show, export, import.", no_args_is_help=True)
     registry.command()(show)
     registry.command(name="export")(export)
     registry.command(name="import")(import_)

@@ -47,7 +47,8 @@ class ClusterInvariant:
 
     name: ClassVar[str] = ""
     looks_at: ClassVar[tuple[type[Message] | str, ...]] = ()
-    """The classes of messages, and the kinds of other events (`timer`, `start`), that `look` is called with."""
+    """The classes of messages, and the kinds of other events (`timer`, `start`), that `look` is called with.
+    `timer NAME` stands for one timer; do not list it beside `timer`."""
 
     def __init__(self, sim: SimCluster) -> None:
         self.sim = sim
@@ -81,6 +82,9 @@ class Watch:
         like = event.kind if event.message is None else type(event.message)
         for invariant in self._lookers.get(like, ()):
             invariant.look(event)
+        if like == "timer":
+            for invariant in self._lookers.get(f"timer {event.detail}", ()):
+                invariant.look(event)
         if type(event.message) is AcceptGang:
             for accept in event.message.accepts:
                 self(world, replace(event, message=accept))

@@ -20,7 +20,7 @@ from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
 from mesos_actor.protocol.ids import address, host_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
+from mesos_actor.protocol.messages.scheduler import AcceptGang
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.ownership import PREEMPTION
 from mesos_actor.protocol.priorities import priority_of
@@ -42,7 +42,7 @@ def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, C
 class OffersInvariant(ClusterInvariant):
     """An invariant about the offers of each allocation."""
 
-    looks_at: ClassVar[tuple[type[Message] | str, ...]] = ("timer", Accept)
+    looks_at: ClassVar[tuple[type[Message] | str, ...]] = ("timer allocate", "timer batch")
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
@@ -54,10 +54,10 @@ class OffersInvariant(ClusterInvariant):
             return
         master = leader.actor
         is_new = self._seen[:2] != (master, master.term)
-        new = master.offers.after(-1 if is_new else self._seen[2], MANY)
+        new = master.offers.after(-1 if is_new else self._seen[2], len(master.offers))
         number = int(new[-1].offer.offer_id.rpartition("-O")[2]) if new else -1 if is_new else self._seen[2]
         self._seen = (master, master.term, number)
-        if new and event.kind == "timer" and event.detail in ("allocate", "batch"):  # not the rest of a long accept
+        if new := [one for one in new if not one.is_accepted][:MANY]:
             self.judge(master, new)
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
@@ -123,14 +123,14 @@ class PreemptionIsJustified(ClusterInvariant):
     claim on its preemptor."""
 
     name = "preemption-is-justified"
-    looks_at = ("timer",)
+    looks_at = ("timer claims",)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._judged: set[TaskEntry] = set()
 
     def look(self, event: Event) -> None:
-        leader = self.sim.leading_host() if event.detail == "claims" else None
+        leader = self.sim.leading_host()
         if leader is None or leader.name != event.host:
             return
         master = leader.actor
@@ -195,14 +195,14 @@ class GangsPreemptForAll(ClusterInvariant):
     gang, may it begin with a part."""
 
     name = "gangs-preempt-for-all"
-    looks_at = ("timer",)
+    looks_at = ("timer claims",)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._judged: set[Claim] = set()
 
     def look(self, event: Event) -> None:
-        leader = self.sim.leading_host() if event.detail == "claims" else None
+        leader = self.sim.leading_host()
         if leader is None or leader.name != event.host or (policy := policy_of(leader.actor.allocator)) is None:
             return
         cluster, claims = leader.actor.cluster, [one for one in policy.state.claims.values() if not one.is_weak]

@@ -44,7 +44,7 @@ class PreemptionIsBounded(ClusterInvariant):
     a logarithmic number of times. So a task that is started again after each preemption finishes in the end."""
 
     name = "preemption-is-bounded"
-    looks_at = ("timer",)
+    looks_at = ("timer claims",)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
@@ -52,7 +52,7 @@ class PreemptionIsBounded(ClusterInvariant):
         self._streaks: dict[FrameworkEntry, _Streak] = {}
 
     def look(self, event: Event) -> None:
-        leader = self.sim.leading_host() if event.detail == "claims" else None
+        leader = self.sim.leading_host()
         if leader is None or leader.name != event.host or not leader.actor.cluster.quotas:
             return
         cluster, now_us = leader.actor.cluster, self.sim.world.now_us
@@ -78,10 +78,10 @@ class PreemptionIsBounded(ClusterInvariant):
 class _AmongTeams(ClusterInvariant):
     """An invariant that is checked after each batch allocation, while the access table has several teams."""
 
-    looks_at = ("timer",)
+    looks_at = ("timer batch",)
 
     def look(self, event: Event) -> None:
-        leader = self.sim.leading_host() if event.detail == "batch" else None
+        leader = self.sim.leading_host()
         if leader is None or leader.name != event.host or leader.actor.cluster.access.team_count < 2:
             return
         if (policy := policy_of(leader.actor.allocator)) is not None:

@@ -36,6 +36,7 @@ from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
 from mesos_actor.simulation.checks.task_queues import QueuedTasksTakeTurns
 from mesos_actor.simulation.checks.tasks import TASKS
 from mesos_actor.simulation.checks.team_disks import RequestedDiskIsFree
+from mesos_actor.simulation.checks.team_memory import ExecutorsShrinkFirst
 from mesos_actor.simulation.checks.team_shares import TEAM_SHARES
 from mesos_actor.simulation.checks.user_actors import ActorInvariants
 from mesos_actor.simulation.checks.volumes import VOLUMES
@@ -61,6 +62,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *LENDING,
     *TEAM_SHARES,
     RequestedDiskIsFree,
+    ExecutorsShrinkFirst,
     *STARVATION,
     QuarantineNeedsEvidence,
     *VOLUMES,

@@ -151,10 +151,20 @@ class Executors:
 
     @timer(RESIZE_TIMER)
     def on_resize_timer(self, ctx: Context, name: str) -> None:
-        executor = self._workload.containers.get(ContainerId(name))
-        if isinstance(executor, Executor):
-            executor.shrinking = False
+        if (executor := self._workload.shrinking.pop(ContainerId(name), None)) is not None:
             self.resize(ctx, executor)
+
+    def shrink_before(self, ctx: Context, framework: HostedFramework, tasks: Sequence[Task]) -> None:
+        """Do the scheduled resizes now, so that the containerizer knows who may still hold the memory of new `tasks`.
+        An executor that gets them all is left out: it is resized with them."""
+        if not (shrinking := self._workload.shrinking):
+            return
+        targets = {framework.executors.get(one.executor_id) if one.executor else None for one in tasks}
+        for name, executor in [*shrinking.items()]:
+            if targets != {executor}:
+                del shrinking[name]
+                ctx.cancel_timer(RESIZE_TIMER + name)
+                self.resize(ctx, executor)
 
     def await_registration(self, ctx: Context, executor: Executor, timeout_ms: int) -> None:
         """Terminate the executor unless it registers within `timeout_ms`."""
@@ -377,6 +387,7 @@ class Executors:
             self._reports.end(ctx, run, executor.ending or outcome)
         for name in (REGISTRATION_TIMER, SHUTDOWN_TIMER, DOUBT_TIMER, RESIZE_TIMER):
             ctx.cancel_timer(name + executor.container_id)
+        self._workload.shrinking.pop(executor.container_id, None)
         ctx.persist(executor.record_key, None)
         ctx.send(CONTAINERIZER, ForgetContainer(executor.container_id))
         self._workload.remove_executor(framework, executor)

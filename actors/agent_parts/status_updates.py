@@ -212,8 +212,8 @@ class StatusUpdates:
     def _ended(self, ctx: Context, run: TaskRun) -> None:
         if run.executor is not None:
             run.executor.let_go(run.task.task_id)
-            if not run.executor.shrinking:
-                run.executor.shrinking = True
+            if run.executor.container_id not in self._workload.shrinking:
+                self._workload.shrinking[run.executor.container_id] = run.executor
                 ctx.set_timer(RESIZE_TIMER + run.executor.container_id, SHRINK_AFTER_US)
         else:
             self._workload.containers.pop(run.container_id, None)

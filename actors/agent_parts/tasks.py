@@ -166,7 +166,9 @@ class Tasks:
         self._reports.forget_if_empty(ctx, framework)
 
     def _make_room(self, ctx: Context, framework: HostedFramework, order: RunTasks) -> tuple[ContainerId, ...]:
-        """Kill and return the lingering containers that are in the order's way."""
+        """Kill and return the lingering containers that are in the order's way, and shrink rivals' executors."""
+        if self._workload.access.has_rivals:
+            self._executors.shrink_before(ctx, framework, order.tasks)
         names = tuple(in_the_way(self._workload, framework, order.tasks, self._settings.resources))
         for name in names:
             ctx.send(CONTAINERIZER, KillContainer(name, 0))

@@ -156,7 +156,6 @@ class Executor:
         "registered",
         "role",
         "runs",
-        "shrinking",
         "size_told",
         "stopping",
         "total",
@@ -186,8 +185,6 @@ class Executor:
         self.has_published_ports = False
         #: Total resources of the executor and its tasks.
         self.total = Total(info.resources, info.limits)
-        #: Whether a resize is scheduled because a task has ended.
-        self.shrinking = False
         #: The size last requested for its container; None if unknown since the agent started.
         self.size_told: UpdateContainer | None = None
         #: Its tasks that have not ended; changed by `take` and `let_go` alone.
@@ -300,6 +297,8 @@ class Workload:
     def __init__(self, max_completed_tasks: int) -> None:
         self.frameworks: dict[FrameworkId, HostedFramework] = {}
         self.containers: dict[ContainerId, TaskRun | Executor] = {}
+        #: The executors whose resize is scheduled because a task has ended.
+        self.shrinking: dict[ContainerId, Executor] = {}
         #: What the agent can lend to revocable tasks (sharing/oversubscription.py).
         self.revocable = Resources()
         #: Runs with an active `max_completion_ms` timer, by run id.

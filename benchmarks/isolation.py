@@ -34,14 +34,14 @@ from local_containers import (
 )
 from neighbour import calibrated, latencies_ms, percentiles
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import Cgroup
 from mesos_actor.isolation.cgroups.host import find
 from mesos_actor.isolation.cgroups.isolator import CgroupIsolator
 from mesos_actor.isolation.cgroups.limits import Write
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.confinement.plan import Confinement, fields_of
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, TaskLimits
 from mesos_actor.protocol.resources.bundle import Resources
@@ -201,8 +201,8 @@ class NoLimits(CgroupIsolator):
     def _check_controllers(self, writes: tuple[Write, ...]) -> None:
         return
 
-    def _made(self, container_id: ContainerId, writes: tuple[Write, ...]) -> Cgroup:
-        return self._tree.create(container_id)
+    def _made(self, launch: LaunchContainer, writes: tuple[Write, ...]) -> Cgroup:
+        return self._tree.create(launch.container_id)
 
 
 def unlimited(work_dir: Path) -> Made:

@@ -98,6 +98,8 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """For `fetch`. The containerizers of an agent share one download cache."""
     ledger: DiskLedger | None = None
     """Keeps teams' requested disk free. Without it, each quota is simply the container's limit."""
+    mem_bytes: int | None = None
+    """The agent's `mem`. Among several teams, a launch waits until its part of that is free; with None, none waits."""
 
     @property
     def pids_limit(self) -> int:

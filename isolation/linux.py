@@ -11,13 +11,14 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.cgroup import TREE, make_tree
 from mesos_actor.isolation.cgroups.cpu_set_isolator import ProcessorsIsolator
 from mesos_actor.isolation.cgroups.isolator import CgroupIsolator
-from mesos_actor.isolation.cgroups.leftover_memory import LeftoverMemoryWatch
 from mesos_actor.isolation.cgroups.limits import UNLIMITED
 from mesos_actor.isolation.cgroups.lock_holders import LockHoldersIsolator
 from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
+from mesos_actor.isolation.cgroups.team_memory import TeamMemoryIsolator
+from mesos_actor.isolation.cgroups.team_weights import TeamWeightsIsolator
+from mesos_actor.isolation.cgroups.tree import TREE, make_tree
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.devices.gpus import discover
@@ -32,10 +33,10 @@ from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.memory_watch import SocketMemoryWatch
 from mesos_actor.isolation.network.port_filter import PortsIsolator
-from mesos_actor.isolation.network.watch import NetworkWatch
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolator
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
+from mesos_actor.isolation.pipeline.periodic import PeriodicIsolator
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.pipeline.predecessors import PredecessorsIsolator
 
@@ -77,13 +78,15 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
     work_dir = config.work_dir.absolute()
     name = tree_name(work_dir)
     tree = make_tree(config.cgroup_root, name)
-    leftovers, pids_limit = LeftoverMemoryWatch(tree), settings.container_pids_limit or UNLIMITED
+    # In a work directory in memory, an ended sandbox would count as a leftover.
+    memory = None if is_in_memory(work_dir) else TeamMemoryIsolator(tree, config.mem_bytes)
     isolators: list[Isolator] = [
         PredecessorsIsolator(),
-        CgroupIsolator(tree, pids_limit, str(sandboxes_of(work_dir)), keeps=leftovers.keeps),
-        *([] if is_in_memory(work_dir) else [leftovers]),  # there, an ended sandbox would count as a leftover
+        CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir)), memory=memory),
+        *([] if memory is None else [memory]),
+        TeamWeightsIsolator(tree),
         ReclaimIsolator(tree.of),
-        LockHoldersIsolator(lambda one: tree.of(one).directory),
+        LockHoldersIsolator(lambda one: tree.of(one).directory, tree.team_of),
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
     network = None
@@ -93,8 +96,8 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         network = NetworkIsolator(work_dir, name[-_DIGEST_CHARACTERS:], config.container_subnet)
         isolators += (
             network,
-            NetworkWatch(network.restore_rules, "network_not_restored"),
-            NetworkWatch(ConnectionSweeper(network, NetworkHost()).sweep, "connections_not_swept"),
+            PeriodicIsolator(network.restore_rules, "network_not_restored"),
+            PeriodicIsolator(ConnectionSweeper(network, NetworkHost()).sweep, "connections_not_swept"),
             SocketMemoryWatch(work_dir, network, tree.of),
         )
     root = RootIsolator(

@@ -91,7 +91,7 @@ class AgentAssembly:
         for warning in detected.warnings:
             self._log.event("warning", "resources", {"text": warning})
         choice = self._isolation()
-        containers = self._containerizer(choice.name, work_dir, self._hidden(detected.resources))
+        containers = self._containerizer(choice.name, work_dir, detected.resources)
         sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups")
         if config.http:
             from mesos_actor.apps.daemon.agent_http import AgentHttp
@@ -132,11 +132,11 @@ class AgentAssembly:
             self._log.event("warning", "isolation", {"text": choice.warning})
         return choice
 
-    def _containerizer(self, isolation: str, work_dir: Path, hidden: tuple[Hidden, ...]) -> Containerizer:
+    def _containerizer(self, isolation: str, work_dir: Path, resources: Resources) -> Containerizer:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
         from mesos_actor.isolation.cgroups.cgroup import CgroupError
 
-        settings = self.config.agent_settings(Resources())
+        settings, hidden = self.config.agent_settings(Resources()), self._hidden(resources)
         config = ContainerizerConfig(
             work_dir=work_dir,
             executor_environment=self._executor_environment,
@@ -146,6 +146,7 @@ class AgentAssembly:
             container_subnet=self.config.container_subnet,
             settings=settings,
             ledger=self.ledger,
+            mem_bytes=resources.mem_bytes(),
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
         )
         names = ("linux" if isolation == "cgroups" else isolation, *self.config.containerizers)

@@ -1,5 +1,6 @@
 """Control groups v2: limits and usage accounting for CPU, memory, processes and I/O.
 
-`host` finds the agent's subtree, `limits` converts a task's resources to file contents, `isolator` creates a cgroup for
-each container, `events` receives kernel notifications, and `cpu_sets` assigns exclusive processors.
+`host` finds the agent's subtree, `tree` lays it out, `limits` converts a task's resources to file contents, `isolator`
+creates a cgroup for each container, `events` receives kernel notifications, and `cpu_sets` pins processors.
+Among several teams, `team_weights` and `team_memory` keep each team's containers together within their requests.
 """

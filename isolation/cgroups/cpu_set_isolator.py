@@ -19,10 +19,11 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupError, CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import CgroupError
 from mesos_actor.isolation.cgroups.cpu_sets import NotEnoughProcessors, Processor, ProcessorPool, discover
 from mesos_actor.isolation.cgroups.files import CgroupNode
 from mesos_actor.isolation.cgroups.limits import Write, list_of
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
 from mesos_actor.protocol.errors import InvalidInput

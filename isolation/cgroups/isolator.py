@@ -17,10 +17,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError, CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
 from mesos_actor.isolation.cgroups.events import CgroupEvents, ForkRefused, OomKilled
 from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, UNLIMITED, DeviceLimit, Limits, Write, writes_of
 from mesos_actor.isolation.cgroups.oom_log import KernelLog
+from mesos_actor.isolation.cgroups.team_memory import TeamMemoryIsolator
+from mesos_actor.isolation.cgroups.tree import CgroupTree, team_key
 from mesos_actor.isolation.cgroups.usage import CgroupTotals
 from mesos_actor.isolation.disk.block_device import Disk, NoDisk, disk_for, disk_of
 from mesos_actor.isolation.pipeline.isolator import (
@@ -48,7 +50,8 @@ CLEANUP_S = 10.0
 
 class CgroupIsolator(BaseIsolator):
     """Manages container cgroups. `pids_limit` is the default process limit. `sandboxes` identifies the disk for I/O
-    limits when the container's own sandbox is no longer known. `keeps` says whether a cgroup must survive its cleanup.
+    limits when the container's own sandbox is no longer known. `memory` can postpone a higher memory limit, and
+    keep a cgroup after its cleanup.
 
     The tree must belong to this agent alone: anything in it that belongs to no container is killed.
     """
@@ -62,9 +65,9 @@ class CgroupIsolator(BaseIsolator):
         pids_limit: int = UNLIMITED,
         sandboxes: str = "/",
         find_disk: Callable[[str], Disk] = disk_of,
-        keeps: Callable[[Cgroup], bool] = lambda _: False,
+        memory: TeamMemoryIsolator | None = None,
     ) -> None:
-        self._keeps = keeps
+        self._memory = memory
         self._tree = tree
         self._pids_limit = pids_limit
         self._sandboxes = sandboxes
@@ -103,7 +106,7 @@ class CgroupIsolator(BaseIsolator):
         writes = _writes(limits)
         self._check_controllers(writes)
         try:
-            cgroup = self._made(launch.container_id, writes)
+            cgroup = self._made(launch, writes)
         except CgroupError as error:
             raise IsolatorError("spawn", f"limits: {error}") from None
         return Contribution(fields={"cgroup": cgroup.procs_path})
@@ -134,15 +137,16 @@ class CgroupIsolator(BaseIsolator):
                 # The files are still read at the exit, so the events are only delayed.
                 self._say("cgroup_not_watched", container=container_id, error=str(error))
 
-    def _made(self, container_id: ContainerId, writes: tuple[Write, ...]) -> Cgroup:
+    def _made(self, launch: LaunchContainer, writes: tuple[Write, ...]) -> Cgroup:
+        team = team_key(launch.team_name) if launch.has_rivals else ""
         try:
-            return self._tree.create(container_id, writes)
+            return self._tree.create(launch.container_id, writes, team=team)
         except CgroupError:
-            left = self._tree.of(container_id)
+            left = self._tree.of(launch.container_id)
             if not left.exists() or left.is_populated():
                 raise
-            left.destroy(1.0)  # left by an agent that died after preparing this launch
-            return self._tree.create(container_id, writes)
+            self._tree.destroy(left, 1.0)  # left by an agent that died after preparing this launch
+            return self._tree.create(launch.container_id, writes, team=team)
 
     def _check_controllers(self, writes: tuple[Write, ...]) -> None:
         absent = sorted({write.controller for write in writes}.difference(self._tree.controllers))
@@ -159,6 +163,8 @@ class CgroupIsolator(BaseIsolator):
             return
         writes = writes_of(limits_of(launch, self._pids_limit, self._disk(launch, self._sandboxes)))
         self._check_controllers(writes)
+        if self._memory is not None and not self._memory.resize(launch):
+            writes = tuple(write for write in writes if write.file != "memory.max")
         try:
             writes = tuple(write for write in writes if not self._would_kill(cgroup, write))
             cgroup.apply(writes)
@@ -264,10 +270,10 @@ class CgroupIsolator(BaseIsolator):
     def cleanup(self, container_id: ContainerId) -> None:
         try:
             cgroup = self._cgroup(container_id)
-            if self._keeps(cgroup):
+            if self._memory is not None and self._memory.keeps(container_id):
                 cgroup.signal_kill()
             else:
-                cgroup.destroy(CLEANUP_S)
+                self._tree.destroy(cgroup, CLEANUP_S)
         except CgroupError as error:
             raise IsolatorError("spawn", str(error)) from None
         except InvalidInput:

@@ -6,7 +6,7 @@ contention, and a limit is never exceeded. By file:
     cpu.weight        request: 100 per cpu, so shares under contention are proportional to requests (as in Mesos)
     cpu.max           limit: microseconds per 100 ms period; `max` without a limit (as in Mesos, when enabled)
     cpu.max.burst     unused quota that may accumulate and be spent at once
-    memory.low        request: not reclaimed while memory can be reclaimed from other cgroups
+    memory.low        request: reclaimed after other memory, as far as the cgroups above are protected too
     memory.high       threshold for throttling and reclaim; `max` by default
     memory.max        limit, or the request if no limit is set (as in Mesos); enforced by the OOM killer
     memory.swap.max   0 by default, because swapping would bypass the memory limit
@@ -37,6 +37,7 @@ QUOTA_MIN_US: Final = 1_000
 MAX_CPUS_MILLI: Final = 8_192_000
 """The maximum processor count of Linux on x86-64 (NR_CPUS)."""
 
+MILLICPUS_PER_WEIGHT: Final = 10
 WEIGHT_MIN: Final = 1
 WEIGHT_MAX: Final = 10_000
 """Bounds of cpu.weight and io.weight: requests from 100 cpus up weigh the same."""
@@ -138,7 +139,7 @@ def writes_of(limits: Limits) -> tuple[Write, ...]:
 
 def weight_of(cpus_request_milli: int) -> int:
     """cpu.weight of a request: 100 for each cpu, between 1 and 10000."""
-    return min(max(cpus_request_milli // 10, WEIGHT_MIN), WEIGHT_MAX)
+    return min(max(cpus_request_milli // MILLICPUS_PER_WEIGHT, WEIGHT_MIN), WEIGHT_MAX)
 
 
 def list_of(numbers: Iterable[int]) -> str:

@@ -10,15 +10,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import os
 import threading
 import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Ending, IsolatorContext
 from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
 
 WAITS_S = (3.0, 5.0, 10.0, 20.0)
 """From SIGKILL to the first freeze, and between the later ones. A process that waits for a device never gets free."""
@@ -28,19 +26,18 @@ STOP_WAIT_S = 2.0
 _POLL_S = 0.05
 MAX_THREADS = 100
 """Threads of a killed container that are examined. All that are left then wait."""
-TEAM_ATTRIBUTE = "user.mesos-actor.team"
-"""The extended attribute of a cgroup that tells a restarted agent its team."""
 
 
 class LockHoldersIsolator(BaseIsolator):
-    """Acts only on the containers of one of several teams. `cgroup_of` returns a container's cgroup directory."""
+    """Acts only on the containers of one of several teams. `cgroup_of` returns a container's cgroup directory, and
+    `team_of` its team, or an empty string."""
 
     name = "lock-holders"
 
-    def __init__(self, cgroup_of: Callable[[ContainerId], str]) -> None:
+    def __init__(self, cgroup_of: Callable[[ContainerId], str], team_of: Callable[[ContainerId], str]) -> None:
         self._cgroup_of = cgroup_of
-        #: The teams of the prepared containers, and of the started ones. The launcher would wait for a frozen child.
-        self._prepared: dict[ContainerId, str] = {}
+        self._team_of = team_of
+        #: The teams of the started containers. The launcher would wait for a frozen child.
         self._teams: dict[ContainerId, str] = {}
         self._timers: dict[ContainerId, asyncio.TimerHandle] = {}
         self._frozen: dict[str, list[ContainerId]] = {}
@@ -49,14 +46,8 @@ class LockHoldersIsolator(BaseIsolator):
         self._watch = watch
         self._loop = asyncio.get_running_loop()
 
-    def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
-        if launch.has_rivals:
-            os.setxattr(self._cgroup_of(launch.container_id), TEAM_ATTRIBUTE, launch.team_name.encode())
-            self._prepared[launch.container_id] = launch.team_name
-        return Contribution()
-
     def started(self, container_id: ContainerId, pid: int) -> None:
-        if team := self._prepared.pop(container_id, ""):
+        if team := self._team_of(container_id):
             self._teams[container_id] = team
 
     def killing(self, container_id: ContainerId, grace_ms: int) -> None:
@@ -97,14 +88,11 @@ class LockHoldersIsolator(BaseIsolator):
         return Ending()
 
     def cleanup(self, container_id: ContainerId) -> None:
-        self._prepared.pop(container_id, None)
         self._teams.pop(container_id, None)
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         """Read the teams, and thaw what an agent that died has left frozen."""
-        for name in kept:
-            with contextlib.suppress(OSError):  # it has no team, or no cgroup any more
-                self._teams[name] = os.getxattr(self._cgroup_of(name), TEAM_ATTRIBUTE).decode()
+        self._teams.update((name, team) for name in kept if (team := self._team_of(name)))
         self._set_frozen(tuple(self._teams), False)
         return ()
 

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from mesos_actor.isolation.cgroups.cgroup import Cgroup
 from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES
 from mesos_actor.isolation.cgroups.sockets import served_ports
+from mesos_actor.isolation.cgroups.usage import pinned_bytes
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Ending, IsolatorContext, Limitation
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.ids import ContainerId
@@ -92,22 +93,39 @@ class ReclaimIsolator(BaseIsolator):
         if kept := ranges.intersect(bound_ports, most.closed_ports):
             text = f"it still listens on port {kept[0][0]}, {self._grace_s:g} s after the end of that port's task"
             self._watch.limit(container_id, Limitation("ports", text))
-        try:
-            memory = self._cgroup_of(container_id).node.memory
-            if memory.max is None or memory.max > most.mem_bytes:
-                memory.max = most.mem_bytes  # below the usage, the kernel kills the container
-        except OSError as error:
-            self._watch.log("memory_not_reclaimed", level="warning", container=container_id, text=str(error))
+        lower_limit(self._cgroup_of(container_id), most.mem_bytes, self._watch)
         if most != now:
             self._begin(container_id, now)
+
+
+def make_room(cgroup: Cgroup, limit_bytes: int) -> bool:
+    """Drop the cached pages above a limit, which may take seconds. Returns whether the limit can now be set safely."""
+    with contextlib.suppress(OSError):  # too little is reclaimable, or Linux is older than 5.19
+        if pinned_bytes(cgroup.node.memory.stat) <= limit_bytes:
+            if (excess_bytes := cgroup.node.memory.current - limit_bytes) > 0:
+                cgroup.node.write("memory.reclaim", str(excess_bytes))
+            return True
+    return False
+
+
+def lower_limit(cgroup: Cgroup, limit_bytes: int, watch: IsolatorContext) -> None:
+    """Lower a container's memory limit after `make_room`, or terminate a container that holds more. The kernel would
+    kill it too, but the write would wait for its end. Logs a failure."""
+    try:
+        memory = cgroup.node.memory
+        if (size_bytes := pinned_bytes(memory.stat)) > limit_bytes:
+            text = f"it keeps {size_bytes >> 20} MiB after a task has ended, but has {limit_bytes >> 20} MiB of `mem`"
+            watch.limit(ContainerId(cgroup.name), Limitation("memory", text))
+        elif memory.max is None or memory.max > limit_bytes:
+            memory.max = limit_bytes
+    except OSError as error:
+        watch.log("memory_not_reclaimed", level="warning", container=cgroup.name, text=str(error))
 
 
 def _inspected(cgroup: Cgroup, allowed: _Allowance) -> tuple[ranges.Ranges, str]:
     """Drop the cached pages above the allowance, which may take seconds. Returns the ports that the cgroup's sockets
     serve, and why some may be missing."""
-    with contextlib.suppress(OSError):  # too little is reclaimable, or Linux is older than 5.19
-        if (excess_bytes := cgroup.node.memory.current - allowed.mem_bytes) > 0:
-            cgroup.node.write("memory.reclaim", str(excess_bytes))
+    make_room(cgroup, allowed.mem_bytes)
     if not allowed.closed_ports:
         return (), ""
     listening: ranges.Ranges = ()

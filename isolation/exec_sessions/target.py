@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mesos_actor.isolation.cgroups.cgroup import is_cgroup_of
 from mesos_actor.isolation.cgroups.host import cgroup_of
+from mesos_actor.isolation.cgroups.tree import is_cgroup_of
 from mesos_actor.isolation.confinement.namespaces import KINDS
 from mesos_actor.isolation.docker import spec
 from mesos_actor.isolation.launcher.process_tree import children_of, marker_of, stat_of

@@ -38,7 +38,6 @@ from mesos_actor.isolation.network.plan import (
     resolver,
 )
 from mesos_actor.isolation.network.rules import no_rules, rules
-from mesos_actor.isolation.network.watch import Action
 from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.isolator import (
     BaseIsolator,
@@ -47,6 +46,7 @@ from mesos_actor.isolation.pipeline.isolator import (
     IsolatorError,
     Limitation,
 )
+from mesos_actor.isolation.pipeline.periodic import Action
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol import environment

@@ -20,8 +20,8 @@ import msgspec
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.socket_memory import uncounted_bytes
-from mesos_actor.isolation.network.watch import Action, NetworkWatch
 from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorContext, IsolatorError, Limitation
+from mesos_actor.isolation.pipeline.periodic import Action, PeriodicIsolator
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -63,7 +63,7 @@ def spare_bytes() -> int:
     return sum(int(one.split()[1]) << 10 for one in lines if one.startswith(names))
 
 
-class SocketMemoryWatch(NetworkWatch):
+class SocketMemoryWatch(PeriodicIsolator):
     """Has neither a thread nor a timer until the first such container. `cgroup_of` returns a container's cgroup."""
 
     name = "socket-memory"

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import mesos_actor
+from mesos_actor.isolation.cgroups.tree import tree_of
 from mesos_actor.isolation.inside import real_path
 from mesos_actor.isolation.pipeline.fetch import Hidden
 
@@ -42,7 +43,7 @@ def of_other_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cg
 def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
     if cgroup:  # the others have their tasks' names; runtimes read their limits from their own
         own = Path(cgroup).parent
-        hidden = [*confine["hidden"], list(Hidden.of(own.parent))]
+        hidden = [*confine["hidden"], list(Hidden.of(Path(tree_of(str(own)))))]
         confine = confine | {"hidden": hidden, "kept": [*confine["kept"], str(own)]}
     targets = [os.path.normpath(volume["target"]) for volume in confine.get("volumes", ())]
     paths = {form for path in (*kept, *targets, *_program()) for form in (path, real_path(path))}

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, TypeVar
 import pytest
 
 if TYPE_CHECKING:
-    from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupTree
+    from mesos_actor.isolation.cgroups.cgroup import Cgroup
     from mesos_actor.isolation.cgroups.events import CgroupEvents
+    from mesos_actor.isolation.cgroups.tree import CgroupTree
     from mesos_actor.isolation.cgroups.usage import CgroupUsage
 
 IN_VM = os.environ.get("MESOS_ACTOR_IN_VM") == "1"
@@ -47,7 +48,7 @@ def _patient_with_launchers(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def tree(_only_in_the_machine: None) -> Iterator[CgroupTree]:
     """The agent's tree, empty; whatever a test leaves in it is ended."""
-    from mesos_actor.isolation.cgroups.cgroup import make_tree
+    from mesos_actor.isolation.cgroups.tree import make_tree
 
     made = make_tree()
     assert made.names() == ()

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any
 import msgpack
 import pytest
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupTree
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.confinement.plan import Confinement, Device, IdMap, User, Volume, fields_of
 
 if TYPE_CHECKING:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupError, CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import CgroupError
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.devices.filter import ANY, DEFAULT_RULES, DeviceRule, attach
 
 if TYPE_CHECKING:

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupError, CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import CgroupError
 from mesos_actor.isolation.cgroups.events import CgroupEvents, Counts, Emptied, Event, OomKilled
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 
 if TYPE_CHECKING:
     Kit = Any

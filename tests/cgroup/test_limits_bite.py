@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError, CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
 from mesos_actor.isolation.cgroups.events import CgroupEvents, Emptied, ForkRefused, OomGroupKilled, OomKilled
 from mesos_actor.isolation.cgroups.limits import DeviceLimit, Limits, Write, writes_of
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.protocol.messages.values import HugePages
 
 if TYPE_CHECKING:

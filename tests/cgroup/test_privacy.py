@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.containers import (
     ForgetContainer,
     LaunchContainer,
     RecoverContainers,
+    UpdateContainer,
 )
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
@@ -26,7 +27,9 @@ pytestmark = pytest.mark.cgroup
 
 class CgroupBench(Bench):
     def containerizer(self, path: Path, sources: Sources) -> LinuxContainerizer:
-        config = ContainerizerConfig(work_dir=path, executor_environment=lambda _: {}, sources=sources)
+        config = ContainerizerConfig(
+            work_dir=path, executor_environment=lambda _: {}, sources=sources, mem_bytes=256 << 20
+        )
         return LinuxContainerizer(config, launcher_idle_s=5)
 
 
@@ -82,3 +85,37 @@ def test_memory_that_a_teams_task_leaves_to_another_counts_for_the_team(
     tree.rmdir()
 
     assert ended.limitation == "memory" and "keep 96 MiB" in str(ended)
+
+
+def test_an_executor_is_frozen_until_another_teams_has_lost_the_memory_that_it_needs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.linux.is_in_memory", lambda _: False)
+    keep = "import os,time;os.posix_fallocate(os.memfd_create(''),0,96<<20);open('up','w');time.sleep(600)"
+    look = "ls /sys/fs/cgroup/$0; touch up; exec sleep 600"
+    bench, lab, ads = CgroupBench(tmp_path), ContainerId("keeps"), ContainerId("grows")
+    tree, sandboxes = Path("/sys/fs/cgroup") / tree_name(bench.work_dir), bench.work_dir / "sandboxes" / "f"
+    grows = tree / "_team.ads" / ads
+    try:
+        for name, team, argv, mem in (
+            (lab, "lab", ("/usr/bin/python3", "-Sc", keep), 192),
+            (ads, "ads", ("/bin/sh", "-c", look, tree.name), 64),
+        ):
+            launch = LaunchContainer(name, FrameworkId("f"), Command(argv), Resources.of(cpus=0.5, mem=mem))
+            bench.send(replace(launch, team_name=team, private=name == ads))
+            bench.until((sandboxes / name / "up").exists, "it runs")
+        bench.send(UpdateContainer(lab, Resources.of(mem=32), team_name="lab"))
+        bench.send(UpdateContainer(ads, Resources.of(cpus=2, mem=224), team_name="ads"))
+        bench.until(lambda: "frozen 1" in (grows / "cgroup.events").read_text(), "it is frozen")
+        postponed = int((grows / "memory.max").read_text())
+        ended = bench.expect(ContainerExited, lab)
+        bench.until(lambda: "frozen 0" in (grows / "cgroup.events").read_text(), "it is thawed")
+        raised, weight = int((grows / "memory.max").read_text()), int((grows.parent / "cpu.weight").read_text())
+        seen = (sandboxes / ads / "stdout").read_text().split()
+        bench.send(RecoverContainers(()))
+        bench.until(lambda: not any(path.is_dir() for path in tree.iterdir()), "no cgroup is left")
+    finally:
+        bench.close()
+    tree.rmdir()
+
+    assert (ended.limitation, postponed >> 20, raised >> 20, weight, seen) == ("memory", 64, 224, 200, ["_team.ads"])

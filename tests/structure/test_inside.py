@@ -47,6 +47,7 @@ OWN_NAMES_ONLY = {
     "cgroups/host",
     "cgroups/isolator",
     "cgroups/lock_holders",
+    "cgroups/tree",
     "cgroups/usage",
     "confinement/namespaces",
     "devices/gpus",

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError, CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
 from mesos_actor.isolation.cgroups.events import (
     CgroupEvents,
     Counts,
@@ -25,6 +25,7 @@ from mesos_actor.isolation.cgroups.events import (
 )
 from mesos_actor.isolation.cgroups.files import CgroupNode, Stall
 from mesos_actor.isolation.cgroups.limits import Write
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.cgroups.usage import CgroupTotals, DeviceUsage
 from mesos_actor.protocol.errors import InvalidInput
 

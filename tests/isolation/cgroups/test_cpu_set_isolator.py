@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupTree
 from mesos_actor.isolation.cgroups.cpu_set_isolator import ProcessorsIsolator
 from mesos_actor.isolation.cgroups.cpu_sets import Processor
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.pipeline.isolator import Ending, IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId

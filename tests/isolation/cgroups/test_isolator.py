@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupTree
 from mesos_actor.isolation.cgroups.isolator import CgroupIsolator, limits_of
 from mesos_actor.isolation.cgroups.limits import Write, writes_of
+from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.disk.block_device import Disk, NoDisk
 from mesos_actor.isolation.pipeline.isolator import IsolatorError
 from mesos_actor.protocol.ids import ContainerId, FrameworkId

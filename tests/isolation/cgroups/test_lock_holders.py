@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from mesos_actor.isolation.cgroups import lock_holders
 from mesos_actor.isolation.cgroups.lock_holders import LockHoldersIsolator
 from mesos_actor.protocol.ids import ContainerId
-from tests.isolation.network.test_isolator import Log, of_team
+from tests.isolation.network.test_isolator import Log
 
 STUCK, HOLDER = ContainerId("stuck"), ContainerId("holder")
 
@@ -23,21 +21,19 @@ class Host(Log):
 
     def __init__(self, top: Path, monkeypatch: pytest.MonkeyPatch, is_only_team: bool = False) -> None:
         super().__init__()
-        attributes: dict[str, bytes] = {}
-        monkeypatch.setattr(os, "setxattr", lambda path, _, value: attributes.update({path: value}))
-        monkeypatch.setattr(os, "getxattr", lambda path, _: attributes[path])
+        self.teams: dict[str, str] = {}
         monkeypatch.setattr(lock_holders, "_state_of", lambda thread: "D" if thread == 1 else "S")
         monkeypatch.setattr(lock_holders, "WAITS_S", (0, 0))
         self.top, self.isolator = top, self.agent(top)
         for name, team in ((STUCK, "lab"), (HOLDER, "lab"), ("starting", "lab"), ("other", "ads")):
             (top / name).mkdir()
             (top / name / "cgroup.threads").write_text(f"0\n{int(name == STUCK)}\n")
-            self.isolator.prepare(replace(of_team(name, team), is_only_team=is_only_team), "")
+            self.teams[name] = "" if is_only_team else team
             if name != "starting":
                 self.isolator.started(ContainerId(name), 1)
 
     def agent(self, top: Path) -> LockHoldersIsolator:
-        isolator = LockHoldersIsolator(lambda name: str(top / name))
+        isolator = LockHoldersIsolator(lambda name: str(top / name), self.teams.__getitem__)
         isolator.start(self)
         return isolator
 

@@ -49,7 +49,7 @@ def test_the_last_size_is_enforced_and_a_kept_port_ends_the_container(
     monkeypatch.setattr(reclaim, "EPHEMERAL_PORTS", tmp_path / "ephemeral")
     own_id = Path(cgroup_of(os.getpid())).stat().st_ino
     monkeypatch.setattr(reclaim, "served_ports", lambda _id, protocol: served_ports(own_id, protocol))
-    for name, content in (("memory.current", 300 << 20), ("memory.max", 512 << 20)):
+    for name, content in (("memory.current", 300 << 20), ("memory.max", 512 << 20), ("memory.stat", "file 1")):
         (tmp_path / name).write_text(f"{content}\n")
     isolator, watch = ReclaimIsolator(lambda _: Cgroup(NAME, str(tmp_path)), grace_s=0), Watch()
 

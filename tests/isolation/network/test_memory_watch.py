@@ -20,7 +20,7 @@ from mesos_actor.isolation.confinement.namespaces import loopback_up
 from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNET, setns
 from mesos_actor.isolation.network import memory_watch
 from mesos_actor.isolation.network.memory_watch import GROWTH_BYTES, SocketMemoryWatch
-from mesos_actor.isolation.network.watch import NetworkWatch
+from mesos_actor.isolation.pipeline.periodic import PeriodicIsolator
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
 from tests.isolation.network.test_isolator import of_team
@@ -146,7 +146,7 @@ def test_a_look_waits_for_growth_and_a_restarted_agent_looks_too(host: Host, tmp
     assert (host.terminated(GROWTH_BYTES - 1), host.terminated(1)) == ([], ["a"])
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(NetworkWatch, "start", start := Mock())
+        patch.setattr(PeriodicIsolator, "start", start := Mock())
         second = Host(tmp_path, host.stack)
     second.pids = host.pids
     assert (start.call_count, second.terminated(), set(second.watch.recover(()))) == (1, ["a"], {"a"})

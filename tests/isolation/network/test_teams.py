@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint, Plan
 from mesos_actor.isolation.network.rules import SOURCE_PORTS, port_owners, rules, source_ports
-from mesos_actor.isolation.network.watch import NetworkWatch
 from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
+from mesos_actor.isolation.pipeline.periodic import PeriodicIsolator
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
 from mesos_actor.protocol.resources import ranges
@@ -97,7 +97,7 @@ def test_deleted_rules_are_restored_as_soon_as_that_works(host: PretendedNetwork
     isolator.prepare(of_team(A, "ads"), "")
     assert not isolator.restore_rules()
     table, host.table, host.refuse["nft -f"] = host.table, "", "no memory"
-    watch = NetworkWatch(isolator.restore_rules, "network_not_restored", 0.001)
+    watch = PeriodicIsolator(isolator.restore_rules, "network_not_restored", 0.001)
     asyncio.run(asyncio.wait_for(run(), 60))
     assert (host.table, log.events) == (table, ["network_not_restored", "network_restored"])
 

@@ -1,13 +1,13 @@
-"""An isolator that repairs the host's network state periodically, on a thread of its own."""
+"""An isolator that checks or repairs the host's state periodically, on a thread of its own."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
 
-from mesos_actor.isolation.network.commands import NetworkError
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, IsolatorContext
 from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.errors import MesosActorError
 
 INTERVAL_S = 2.0
 
@@ -15,11 +15,11 @@ Action = Callable[[IsolatorContext], None]
 """What a repair leaves for the loop's thread: a log line, or the termination of a container."""
 
 
-class NetworkWatch(BaseIsolator):
-    """Calls `repair` every `interval_s`, and runs the actions that it returns. A NetworkError or OSError is
+class PeriodicIsolator(BaseIsolator):
+    """Calls `repair` every `interval_s`, and runs the actions that it returns. A MesosActorError or OSError is
     logged as `failure_event`, unless the previous call raised the same."""
 
-    name = "network-watch"
+    name = "periodic"
 
     def __init__(
         self, repair: Callable[[], Sequence[Action]], failure_event: str, interval_s: float = INTERVAL_S
@@ -30,26 +30,38 @@ class NetworkWatch(BaseIsolator):
         self._threads: Threads | None = None
         self._closed = False
         self._error = ""
+        #: None while a call runs.
+        self._timer: asyncio.TimerHandle | None = None
 
     def start(self, watch: IsolatorContext) -> None:
         self._watch = watch
         self._loop = asyncio.get_running_loop()
         self._threads = Threads(self._loop, 1, self.name, lambda: self._closed)
-        self._loop.call_later(self._interval_s, self._on_timer)
+        self._timer = self._loop.call_later(self._pause_s(), self._on_timer)
 
     def close(self) -> None:
         self._closed = True
         if self._threads is not None:
             self._threads.close()
 
+    def _pause_s(self) -> float:
+        return self._interval_s
+
+    def _hurry(self) -> None:
+        """Begin the next call now, unless one runs."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._on_timer()
+
     def _on_timer(self) -> None:
+        self._timer = None
         if self._threads is not None and not self._closed:
             self._threads.run(self._try, self._on_tried)
 
     def _try(self) -> tuple[Sequence[Action], str]:
         try:
             return self._repair(), ""
-        except (NetworkError, OSError) as error:
+        except (MesosActorError, OSError) as error:
             return (), str(error)
 
     def _on_tried(self, result: tuple[Sequence[Action], str]) -> None:
@@ -59,4 +71,4 @@ class NetworkWatch(BaseIsolator):
         self._error = error
         for action in actions:
             action(self._watch)
-        self._loop.call_later(self._interval_s, self._on_timer)
+        self._timer = self._loop.call_later(self._pause_s(), self._on_timer)

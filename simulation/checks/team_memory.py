@@ -23,7 +23,7 @@ class ExecutorsShrinkFirst(ClusterInvariant):
         #: The `mem` last told for each container.
         self._told_bytes: dict[ContainerId, int] = {}
         self._broken = ""
-        for kind in self.looks_at:
+        for kind in (LaunchContainer, UpdateContainer):
             sim.world.listen(kind, self._told)
 
     def look(self, event: Event) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from mesos_actor.isolation.cgroups.tree import tree_of
 from mesos_actor.isolation.confinement import seccomp
 from mesos_actor.isolation.pipeline import volume_paths
 from mesos_actor.isolation.pipeline.command import directory_of
@@ -68,7 +69,7 @@ def with_privacy(
             confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
             confine = own_view.of_other_user(confine, sandbox, kept, fields.get("cgroup", ""))
     elif launch.is_of_a_team and "cgroup" in fields:  # in a user namespace, an image may have the host's /sys
-        confine["masked"] = [*confine.get("masked", ()), str(Path(fields["cgroup"]).parents[1])]
+        confine["masked"] = [*confine.get("masked", ()), tree_of(str(Path(fields["cgroup"]).parent))]
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]

@@ -13,7 +13,7 @@ The container lifecycle, as an isolator sees it:
                IsolatorError fails the launch with that message; never silently ignore a request that cannot be met
     started    the main process is running; called again after an agent restart
     update     the resources or limits have changed
-    killing    the agent has asked for its end
+    killing    the agent or an isolator has asked for its end
     usage      report current usage, on request
     ended      all processes have exited: report any limit violation and the total usage
     cleanup    release all resources. Also called after a failed or abandoned prepare, so it must be idempotent and
@@ -143,7 +143,7 @@ class Isolator(Protocol):
         """Called when the container's main process `pid` is running."""
 
     def killing(self, container_id: ContainerId, grace_ms: int) -> None:
-        """Called when the agent asks for a running container's end, which gets SIGKILL after `grace_ms`."""
+        """Called when the agent or an isolator ends a running container, which gets SIGKILL after `grace_ms`."""
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         """Apply the resources and limits in `launch`. Raises IsolatorError or InvalidInput, keeping the old ones."""

@@ -280,6 +280,7 @@ class ProcessContainerizer:
         if container is not None and container.exit is None and container.limitation is None:
             container.limitation = limitation
             self._client.kill(container_id, 0)
+            self._isolation.killing(container_id, 0)
 
     def log(self, event: str, level: str = "info", **fields: Any) -> None:
         """For isolators: one structured log line."""

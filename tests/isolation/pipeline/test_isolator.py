@@ -57,6 +57,7 @@ class Diary(BaseIsolator):
         self.adds = adds or Contribution()
         self.ending = Ending()
         self.is_slow = False
+        self.kills: list[tuple[ContainerId, int]] = []
         self.left: tuple[ContainerId, ...] = ()
         self.watch: IsolatorContext | None = None
 
@@ -77,6 +78,9 @@ class Diary(BaseIsolator):
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         self._note("started")
+
+    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
+        self.kills.append((container_id, grace_ms))
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         self._note(f"update {launch.resources}")
@@ -215,6 +219,7 @@ def test_isolator_ends_what_went_past_a_limit_of_its_own(made: Made) -> None:
 
     exited = bench.expect(ContainerExited, A)
     assert (exited.signal, exited.limitation, exited.text) == (9, "disk", "disk limit of 1 MiB exceeded")
+    assert one.kills == [(A, 0)]
 
 
 @pytest.mark.cluster

@@ -86,7 +86,9 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
         *([] if memory is None else [memory]),
         TeamWeightsIsolator(tree),
         ReclaimIsolator(tree.of),
-        LockHoldersIsolator(lambda one: tree.of(one).directory, tree.team_of),
+        LockHoldersIsolator(
+            lambda one: tree.of(one).directory, tree.team_of, lambda one: memory is not None and memory.is_paused(one)
+        ),
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
     network = None

@@ -30,11 +30,17 @@ MAX_THREADS = 100
 
 class LockHoldersIsolator(BaseIsolator):
     """Acts only on the containers of one of several teams. `cgroup_of` returns a container's cgroup directory, and
-    `team_of` its team, or an empty string."""
+    `team_of` its team, or an empty string. A container that `is_paused` is left frozen."""
 
     name = "lock-holders"
 
-    def __init__(self, cgroup_of: Callable[[ContainerId], str], team_of: Callable[[ContainerId], str]) -> None:
+    def __init__(
+        self,
+        cgroup_of: Callable[[ContainerId], str],
+        team_of: Callable[[ContainerId], str],
+        is_paused: Callable[[ContainerId], bool],
+    ) -> None:
+        self._is_paused = is_paused
         self._cgroup_of = cgroup_of
         self._team_of = team_of
         #: The teams of the started containers. The launcher would wait for a frozen child.
@@ -71,7 +77,7 @@ class LockHoldersIsolator(BaseIsolator):
             )
 
     def _thaw(self, team: str) -> None:
-        self._set_frozen(self._frozen.pop(team, ()), False)
+        self._set_frozen([name for name in self._frozen.pop(team, ()) if not self._is_paused(name)], False)
 
     def _set_frozen(self, names: Collection[ContainerId], is_frozen: bool) -> None:
         for name in names:

@@ -59,6 +59,7 @@ class _Container:
     team: str
     framework_id: str = ""
     is_started: bool = False
+    is_killed: bool = False
     ended_s: float | None = None
     is_kept: bool = False
     """Whether the cgroup has survived its cleanup, so that this isolator must remove it."""
@@ -103,8 +104,17 @@ class TeamMemoryIsolator(PeriodicIsolator):
         self._loop = asyncio.get_running_loop()
         if self._containers:
             super().start(watch)
-        for paused in [*self._ledger.waiting]:
-            self._begin_wait(ContainerId(paused))
+        self._give_up_paused()
+
+    def close(self) -> None:
+        super().close()
+        self._give_up_paused()
+
+    def _give_up_paused(self) -> None:
+        """A frozen executor could not register with a restarted agent in time, and would be terminated."""
+        with self._changed:
+            for name in [name for name, one in self._containers.items() if one.is_paused]:
+                self._give_up(name, self._containers[name].waiting_since_s)
 
     # -- requests ---------------------------------------------------------------------------------------------------
 
@@ -146,12 +156,18 @@ class TeamMemoryIsolator(PeriodicIsolator):
             if (container := self._containers.get(name)) is None:
                 self._ledger.set(name, Account("", launch.resources.mem_bytes(), launch.resources.mem_bytes()))
                 return True
+            if container.is_killed:
+                return False
             if self._request(name, self._ledger.accounts[name]._replace(request_bytes=request_bytes)):
                 return True
             container.is_paused = True
             if container.is_started:  # the launcher would wait for a frozen child
                 self._write(name, _FREEZE)
             return False
+
+    def is_paused(self, name: ContainerId) -> bool:
+        """Whether the container must stay frozen, because its higher limit is postponed."""
+        return (container := self._containers.get(name)) is not None and container.is_paused
 
     def _request(self, name: ContainerId, account: Account) -> bool:
         """Return whether the account's request is granted."""
@@ -161,15 +177,12 @@ class TeamMemoryIsolator(PeriodicIsolator):
             self._end_wait(name)
             return True
         if self._containers[name].waiting_since_s is None:
-            self._begin_wait(name)
+            since_s = self._containers[name].waiting_since_s = time.monotonic()
+            self._loop.call_later(MAX_WAIT_S, self._give_up, name, since_s)
+            self._hurry()
         return False
 
-    def _begin_wait(self, name: ContainerId) -> None:
-        since_s = self._containers[name].waiting_since_s = time.monotonic()
-        self._loop.call_later(MAX_WAIT_S, self._give_up, name, since_s)
-        self._hurry()
-
-    def _give_up(self, name: ContainerId, since_s: float) -> None:
+    def _give_up(self, name: ContainerId, since_s: float | None) -> None:
         with self._changed:
             if name in self._ledger.waiting and self._containers[name].waiting_since_s == since_s:
                 self._watch.log("memory_overcommitted", level="warning", container=name, teams=self._ledger.debtors())
@@ -197,6 +210,13 @@ class TeamMemoryIsolator(PeriodicIsolator):
             self._loop.call_soon_threadsafe(self._watch.limit, name, Limitation("update", str(error)))
 
     # -- ends -------------------------------------------------------------------------------------------------------
+
+    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
+        """A removed framework's container is killed for a launch that has its memory already, and so must wait."""
+        with self._changed:
+            if not grace_ms and (container := self._containers.get(container_id)) is not None and container.is_started:
+                container.is_killed = True
+                self._request(container_id, self._ledger.accounts[container_id]._replace(request_bytes=0))
 
     def ended(self, container_id: ContainerId) -> Ending:
         with self._changed:
@@ -310,7 +330,7 @@ class TeamMemoryIsolator(PeriodicIsolator):
                 self._forget(rest)
             else:
                 self._containers.setdefault(rest, _Container(team, ended_s=time.monotonic()))
-                self._ledger.set(rest, Account(team, 0, size_bytes))
+                self._request(rest, Account(team, 0, size_bytes))
         return size_bytes, ceilings_bytes - sum(ended_bytes.values()) - used_bytes
 
     def _remove(self, name: ContainerId, container: _Container) -> Iterator[Action]:

@@ -22,6 +22,7 @@ class Host(Log):
     def __init__(self, top: Path, monkeypatch: pytest.MonkeyPatch, is_only_team: bool = False) -> None:
         super().__init__()
         self.teams: dict[str, str] = {}
+        self.paused: set[str] = set()
         monkeypatch.setattr(lock_holders, "_state_of", lambda thread: "D" if thread == 1 else "S")
         monkeypatch.setattr(lock_holders, "WAITS_S", (0, 0))
         self.top, self.isolator = top, self.agent(top)
@@ -33,7 +34,7 @@ class Host(Log):
                 self.isolator.started(ContainerId(name), 1)
 
     def agent(self, top: Path) -> LockHoldersIsolator:
-        isolator = LockHoldersIsolator(lambda name: str(top / name), self.teams.__getitem__)
+        isolator = LockHoldersIsolator(lambda name: str(top / name), self.teams.__getitem__, self.paused.__contains__)
         isolator.start(self)
         return isolator
 
@@ -80,6 +81,17 @@ def test_a_freeze_ends_and_is_not_repeated_for_ever(
         host.isolator.killing(STUCK, 0)
         assert await host.frozen() == set()
         assert len(host.events) in ((1, 2) if freezes else (0,))
+
+    monkeypatch.setattr(lock_holders, "FROZEN_S", 0)
+    asyncio.run(run())
+
+
+def test_an_executor_that_waits_for_memory_is_not_thawed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        host = Host(tmp_path, monkeypatch)
+        host.paused.add(HOLDER)
+        host.isolator.killing(STUCK, 0)
+        assert await host.frozen() == {HOLDER}
 
     monkeypatch.setattr(lock_holders, "FROZEN_S", 0)
     asyncio.run(run())

@@ -159,6 +159,27 @@ def test_an_ended_container_counts_with_its_limit_until_it_is_measured(host: Hos
     assert not is_over(wait) and host.terminated(after_s=0) == [] and is_over(wait)
 
 
+@pytest.mark.parametrize("grace_ms", [0, 1])
+def test_a_container_that_is_killed_at_once_has_given_up_its_request(host: Host, grace_ms: int) -> None:
+    host.run("lingering", "lab", 600, mem=700)
+    host.isolator.killing(ContainerId("lingering"), grace_ms)
+    host.resize("lingering", 700)
+
+    assert (host.admit("new", "ads", 700) is None) == bool(grace_ms)
+
+
+def test_a_wait_ends_when_removed_cgroups_hold_less(host: Host) -> None:
+    host.hold("theirs", 0, "ads")
+    assert not host.isolator.keeps(ContainerId("theirs"))
+    host.hold("removed", 700)
+    host.terminated(after_s=0)
+    wait = host.admit("new", "lab", 400)
+    assert not is_over(wait)
+
+    host.hold("removed", 200)
+    assert host.terminated(after_s=0) == [] and is_over(wait)
+
+
 def test_a_wait_ends_with_its_container_or_its_time(host: Host) -> None:
     assert host.leave("ended", 90)
     killed, late = host.admit("killed", "ads", 700), host.admit("late", "ads", 700)
@@ -198,16 +219,22 @@ def test_executors_gain_no_time_by_taking_turns(host: Host) -> None:
     assert seen == [[], [], ["a"]]
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_an_executor_is_frozen_until_its_new_tasks_memory_is_free(host: Host, restarts: bool) -> None:
+@pytest.mark.parametrize("event", ["free", "crash", "stop"])
+def test_an_executor_is_frozen_until_its_new_tasks_memory_is_free_or_the_agent_ends(host: Host, event: str) -> None:
     host.run("executor", "lab", 400, mem=700)
     host.resize("executor", 100)
     assert not host.resize("theirs", 700) and host.limit_of("theirs") == (100, True)
-    if restarts:
-        host.restart()
+    assert host.isolator.is_paused(ContainerId("theirs"))
 
-    host.hold("executor", 90)
-    assert host.terminated(after_s=0) == [] and host.limit_of("theirs") == (700, False)
+    if event == "crash":
+        host.restart()
+    elif event == "stop":
+        host.isolator.close()
+    else:
+        host.hold("executor", 90)
+        assert host.terminated(after_s=0) == []
+
+    assert host.limit_of("theirs") == (700, False) and not host.isolator.is_paused(ContainerId("theirs"))
 
 
 def test_a_restarted_agent_knows_the_owners(host: Host) -> None:

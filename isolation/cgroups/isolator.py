@@ -22,6 +22,7 @@ from mesos_actor.isolation.cgroups.events import CgroupEvents, ForkRefused, OomK
 from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, UNLIMITED, DeviceLimit, Limits, Write, writes_of
 from mesos_actor.isolation.cgroups.oom_log import KernelLog
 from mesos_actor.isolation.cgroups.team_memory import TeamMemoryIsolator
+from mesos_actor.isolation.cgroups.team_weights import weighted_millicpus
 from mesos_actor.isolation.cgroups.tree import CgroupTree, team_key
 from mesos_actor.isolation.cgroups.usage import CgroupTotals
 from mesos_actor.isolation.disk.block_device import Disk, NoDisk, disk_for, disk_of
@@ -298,7 +299,7 @@ def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk |
         mem_limit = max(mem_limit, MEM_MIN_BYTES)
     pids = asked.pids if asked.pids is not None else default_pids(resources, launch.team_name, pids_limit)
     return Limits(
-        cpus_request_milli=(resources - resources.revocable()).millicpus(),  # revocable cpus get the least weight
+        cpus_request_milli=weighted_millicpus(launch),
         cpus_limit_milli=asked.cpus_milli,
         cpus_burst_us=asked.cpus_burst_us or 0,
         mem_request_bytes=resources.mem_bytes(),

@@ -45,7 +45,7 @@ class TeamWeightsIsolator(BaseIsolator):
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         if team := self._tree.team_of(container_id):
-            self._set(container_id, team, (launch.resources - launch.resources.revocable()).millicpus())
+            self._set(container_id, team, weighted_millicpus(launch))
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         """After a restart, take a running container's request from its weight."""
@@ -111,3 +111,11 @@ class TeamWeightsIsolator(BaseIsolator):
                 self._loop.call_soon_threadsafe(
                     lambda: self._watch.log("team_weight_not_set", level="warning", team=team, text=text)
                 )
+
+
+def weighted_millicpus(launch: LaunchContainer) -> int:
+    """The request that gives a container its CPU weight. Revocable cpus have none. Nor have a team's pinned ones, or
+    its other containers would get that weight on the shared processors."""
+    if launch.limits.pinned_cpus and launch.has_rivals:
+        return 0
+    return (launch.resources - launch.resources.revocable()).millicpus()

@@ -275,7 +275,7 @@ class TeamMemoryIsolator(PeriodicIsolator):
         ended = {name: one for name, one in members.items() if one.ended_s is not None and name != rest}
         live = {name: one for name, one in members.items() if one.ended_s is None and one.is_started}
         sizes_bytes = {name: self._measure_leftover(name) for name in ended}
-        executors = [name for name in live if self._measure_limit(name)]
+        executors = [name for name, one in members.items() if one.ended_s is None and self._measure_limit(name)]
         sizes_bytes[rest], unused_bytes = self._measure_rest(team, bool(live))
         if (container := self._containers.get(rest)) is not None:
             ended[rest] = container
@@ -289,7 +289,7 @@ class TeamMemoryIsolator(PeriodicIsolator):
         if len(large) >= MAX_KEPT or (is_needed and size_bytes > FREE_BYTES):
             yield from _terminations(large, live, size_bytes)
         if needed_since_s is not None:
-            yield from (partial(self._shrink, name, live[name], needed_since_s <= due_s) for name in executors)
+            yield from (partial(self._shrink, name, members[name], needed_since_s <= due_s) for name in executors)
 
     def _needed_since_s(self, team: str) -> float | None:
         """Since when the oldest waiting request has needed the team's excess; None if that is not needed. The time is
@@ -303,7 +303,7 @@ class TeamMemoryIsolator(PeriodicIsolator):
             return max(since_s, (oldest and self._containers[ContainerId(oldest)].waiting_since_s) or 0.0)
 
     def _measure_limit(self, name: ContainerId) -> bool:
-        """Return whether a running container's limit is above its request."""
+        """Return whether a starting or running container's limit is above its request."""
         if name not in self._ledger.exceeding:
             return False
         with self._changed, suppress(FileNotFoundError):  # it has just been removed

@@ -206,6 +206,15 @@ def test_an_executor_must_shrink_when_a_launch_needs_its_memory(
     assert host.limit_of("executor") == (700 if terminated else 100, False)
 
 
+def test_an_executor_that_delays_its_start_delays_no_launch(host: Host) -> None:
+    assert host.admit("slow", "lab", 700) is None
+    put(host.tree.create("slow", team="lab"), {"memory.max": 100 << 20})
+    host.resize("slow", 100)
+    wait = host.admit("new", "ads", 600)
+
+    assert host.terminated(after_s=0) == [] and is_over(wait)
+
+
 def test_executors_gain_no_time_by_taking_turns(host: Host) -> None:
     for name in "ab":
         host.run(name, "lab", 300, mem=350)

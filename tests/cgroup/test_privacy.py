@@ -64,8 +64,8 @@ def test_memory_that_a_teams_task_leaves_to_another_counts_for_the_team(
 ) -> None:
     monkeypatch.setattr("mesos_actor.isolation.linux.is_in_memory", lambda _: False)  # the virtual machine's /tmp is
     receive = "s=socket.socket(1,2);s.bind('\\0leftover');socket.recv_fds(s,1,1);time.sleep(600)"
-    send = (
-        "f=os.memfd_create('');os.posix_fallocate(f,0,96<<20);s=socket.socket(1,2)\n"
+    send = (  # 96.75 MiB, because the kernel's counters lag by some pages
+        "f=os.memfd_create('');os.posix_fallocate(f,0,387<<18);s=socket.socket(1,2)\n"
         "while s.connect_ex('\\0leftover'):time.sleep(.1)\nsocket.send_fds(s,[b'x'],[f])"
     )
     bench = CgroupBench(tmp_path)

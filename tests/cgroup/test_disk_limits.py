@@ -173,7 +173,7 @@ def test_project_quota_stops_a_hog_and_sees_what_is_deleted(
     bench.shell(HOG, 4, f"exec {lesser} sh -c 'fallocate -l 13M big; head -c 60M /dev/zero >>big; exit 7'")
     exited = bench.expect(ContainerExited, HOG)
     assert exited.limitation == "disk"
-    assert "disk limit of 4 MiB exceeded, in use 1" in exited.text
+    assert "disk limit of 4 MiB exceeded, in use " in exited.text  # the agent may look in the middle of fallocate
     assert (bench.sandbox(HOG) / "big").stat().st_size <= 14 * MIB
     assert bench.usage(NEIGHBOUR).disk_limit_bytes == 4 * MIB
 

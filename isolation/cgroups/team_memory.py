@@ -59,7 +59,6 @@ class _Container:
     team: str
     framework_id: str = ""
     is_started: bool = False
-    is_killed: bool = False
     ended_s: float | None = None
     is_kept: bool = False
     """Whether the cgroup has survived its cleanup, so that this isolator must remove it."""
@@ -78,10 +77,9 @@ class TeamMemoryIsolator(PeriodicIsolator):
 
     name = "team-memory"
 
-    def __init__(self, tree: CgroupTree, capacity_bytes: int | None, grace_s: float = GRACE_S) -> None:
+    def __init__(self, tree: CgroupTree, capacity_bytes: int | None) -> None:
         super().__init__(self.look, "team_memory_not_measured", GRACE_S / 4)
         self._tree = tree
-        self._grace_s = grace_s
         #: Guards the rest.
         self._changed = threading.Condition()
         self._ledger = MemoryLedger(capacity_bytes)
@@ -149,16 +147,16 @@ class TeamMemoryIsolator(PeriodicIsolator):
                     self._write(container_id, _FREEZE)
 
     def resize(self, launch: LaunchContainer) -> bool:
-        """Note a container's new request. Returns False if its memory limit must stay as it is: the container is then
-        frozen until this isolator has raised the limit."""
+        """Note a container's new request. Returns False if its memory limit must stay as it is: the container is
+        being killed, or is frozen until this isolator has raised the limit."""
         name, request_bytes = launch.container_id, _request_of(launch)
         with self._changed:
             if (container := self._containers.get(name)) is None:
                 self._ledger.set(name, Account("", launch.resources.mem_bytes(), launch.resources.mem_bytes()))
                 return True
-            if container.is_killed:
+            if not (account := self._ledger.accounts[name]).request_bytes:  # it is being killed
                 return False
-            if self._request(name, self._ledger.accounts[name]._replace(request_bytes=request_bytes)):
+            if self._request(name, account._replace(request_bytes=request_bytes)):
                 return True
             container.is_paused = True
             if container.is_started:  # the launcher would wait for a frozen child
@@ -215,7 +213,6 @@ class TeamMemoryIsolator(PeriodicIsolator):
         """A removed framework's container is killed for a launch that has its memory already, and so must wait."""
         with self._changed:
             if not grace_ms and (container := self._containers.get(container_id)) is not None and container.is_started:
-                container.is_killed = True
                 self._request(container_id, self._ledger.accounts[container_id]._replace(request_bytes=0))
 
     def ended(self, container_id: ContainerId) -> Ending:
@@ -271,7 +268,7 @@ class TeamMemoryIsolator(PeriodicIsolator):
         return [action for team, members in teams.items() for action in self._look_at(team, members)]
 
     def _look_at(self, team: str, members: dict[ContainerId, _Container]) -> Iterator[Action]:
-        rest, due_s = _rest_of(team), time.monotonic() - self._grace_s
+        rest, due_s = _rest_of(team), time.monotonic() - GRACE_S
         ended = {name: one for name, one in members.items() if one.ended_s is not None and name != rest}
         live = {name: one for name, one in members.items() if one.ended_s is None and one.is_started}
         sizes_bytes = {name: self._measure_leftover(name) for name in ended}
@@ -319,11 +316,10 @@ class TeamMemoryIsolator(PeriodicIsolator):
         used_bytes = pinned_bytes(_stat_of(self._tree.of_team(team))) if has_holders else 0
         with self._changed:
             ceilings_bytes = max(before_bytes, self._ledger.ceilings_bytes[team])
-            ended = [name for name in self._ledger.exceeding if self._ledger.accounts[name].team == team]
             ended_bytes = {
                 name: self._ledger.accounts[name].ceiling_bytes
-                for name in ended
-                if self._containers[ContainerId(name)].ended_s is not None
+                for name in map(ContainerId, self._ledger.exceeding)
+                if (one := self._containers[name]).team == team and one.ended_s is not None
             }
             size_bytes = max(0, used_bytes - ceilings_bytes + ended_bytes.get(rest, 0))
             if size_bytes < MIN_LEFTOVER_BYTES:

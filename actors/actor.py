@@ -17,9 +17,9 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
-from mesos_actor.protocol.ids import Address, Node, Principal
-from mesos_actor.protocol.messages.base import Message, Record
-from mesos_actor.protocol.senders import Sender
+from ..protocol.ids import Address, Node, Principal
+from ..protocol.messages.base import Message, Record
+from ..protocol.senders import Sender
 
 SECOND_US = 1_000_000
 """Microseconds in a second: every time inside an actor is a whole number of microseconds."""

@@ -9,41 +9,11 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 
 from __future__ import annotations
 
-from mesos_actor.actors.access.agent_access import ACCESS_KEY, AgentAccess
-from mesos_actor.actors.access.exec_audit import ExecAudit
-from mesos_actor.actors.accounting.accountant import Accountant
-from mesos_actor.actors.actor import Actor, Context, anybody, handles
-from mesos_actor.actors.agent_parts.checks import Checks
-from mesos_actor.actors.agent_parts.client_requests import SANDBOX, ClientRequests
-from mesos_actor.actors.agent_parts.disk_pressure import DiskPressure
-from mesos_actor.actors.agent_parts.disk_shortages import DiskShortages
-from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
-from mesos_actor.actors.agent_parts.executors import (
-    Executors,
-)
-from mesos_actor.actors.agent_parts.group_ports import GroupPorts
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
-from mesos_actor.actors.agent_parts.recovery import RECOVER_TIMER, Recovery
-from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
-from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
-from mesos_actor.actors.agent_parts.status_updates import (
-    StatusUpdates,
-)
-from mesos_actor.actors.agent_parts.task_kills import TaskKills
-from mesos_actor.actors.agent_parts.task_queues import TaskQueues
-from mesos_actor.actors.agent_parts.tasks import Tasks
-from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
-from mesos_actor.actors.agent_parts.workload import Workload
-from mesos_actor.actors.composition import Composition, timer
-from mesos_actor.actors.conditions import Conditions
-from mesos_actor.actors.live_settings import apply_settings
-from mesos_actor.actors.reservations.agent_resources import RESOURCES_KEY, AgentResources
-from mesos_actor.actors.reservations.volume_sizes import VolumeSizes
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.actors.sharing.oversubscription import Oversubscription
-from mesos_actor.protocol.ids import Address, Node, address
-from mesos_actor.protocol.location import copied
-from mesos_actor.protocol.messages.agents import (
+from collections.abc import Callable, Sequence
+
+from ..protocol.ids import Address, Node, address
+from ..protocol.location import copied
+from ..protocol.messages.agents import (
     Ping,
     Pong,
     RecalledTasks,
@@ -54,21 +24,52 @@ from mesos_actor.protocol.messages.agents import (
     RunTasks,
     ShutdownAgent,
 )
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.capabilities import AGENT_CAPABILITIES
-from mesos_actor.protocol.messages.containers import (
+from ..protocol.messages.base import Message
+from ..protocol.messages.capabilities import AGENT_CAPABILITIES
+from ..protocol.messages.containers import (
     ContainerFailed,
     ContainersRecovered,
     GarbageCollected,
     RecoverContainers,
     ReportCondition,
 )
-from mesos_actor.protocol.messages.records import AgentIdentityRecord
-from mesos_actor.protocol.messages.reload import ApplySettings
-from mesos_actor.protocol.messages.values import AgentInfo
-from mesos_actor.protocol.sandbox_age import allowed_age_ms
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason
+from ..protocol.messages.records import AgentIdentityRecord
+from ..protocol.messages.reload import ApplySettings
+from ..protocol.messages.values import AgentInfo
+from ..protocol.sandbox_age import allowed_age_ms
+from ..protocol.senders import Sender
+from ..protocol.task_state import Reason
+from .access.agent_access import ACCESS_KEY, AgentAccess
+from .access.exec_audit import ExecAudit
+from .actor import Actor, Context, anybody, handles
+from .agent_parts.checks import Checks
+from .agent_parts.client_requests import SANDBOX, ClientRequests
+from .agent_parts.disk_pressure import DiskPressure
+from .agent_parts.disk_shortages import DiskShortages
+from .agent_parts.exec_sessions import ExecSessions
+from .agent_parts.executors import (
+    Executors,
+)
+from .agent_parts.group_ports import GroupPorts
+from .agent_parts.launches import CONTAINERIZER
+from .agent_parts.recovery import RECOVER_TIMER, Recovery
+from .agent_parts.registration import IDENTITY_KEY, Registration
+from .agent_parts.shutdown_delays import ShutdownDelays
+from .agent_parts.status_updates import (
+    StatusUpdates,
+)
+from .agent_parts.task_kills import TaskKills
+from .agent_parts.task_queues import TaskQueues
+from .agent_parts.tasks import Tasks
+from .agent_parts.update_streams import UpdateStreams
+from .agent_parts.workload import Workload
+from .composition import Composition, Extensions, timer
+from .conditions import Conditions
+from .live_settings import apply_settings
+from .reservations.agent_resources import RESOURCES_KEY, AgentResources
+from .reservations.volume_sizes import VolumeSizes
+from .settings import AgentSettings
+from .sharing.oversubscription import Oversubscription
 
 GC_TIMER = "gc"
 GC_AGAIN_US = 1_000_000
@@ -99,21 +100,22 @@ PARTS = (
     Oversubscription,
     AgentResources,
     VolumeSizes,
-    Accountant,
 )
 """Classes of the parts that handle messages beside the agent itself."""
 
 
 class Agent(Actor):
-    """The agent of one host. All state other than `settings` comes from its records, its master and its ports."""
+    """The agent of one host. All state other than `settings` comes from its records, its master and its ports.
+    `extensions` create the features' parts, in this order, after the agent's own."""
 
-    def __init__(self, settings: AgentSettings) -> None:
+    def __init__(self, settings: AgentSettings, extensions: Sequence[Callable[[Agent], object]] = ()) -> None:
+        self.extensions = Extensions()
         self.settings = settings
         self.workload = Workload(settings.max_completed_tasks)
         self.workload.counters.executor_directory_max_allowed_age_secs = settings.gc_delay_ms / 1_000
         self.streams = UpdateStreams(settings.update_retry_ms * 1_000, settings.update_retry_max_ms * 1_000)
         self.registration = Registration(settings, self.streams, self._introduction, self._left_behind)
-        self.reports = StatusUpdates(settings, self.registration, self.streams, self.workload)
+        self.reports = StatusUpdates(settings, self.registration, self.streams, self.workload, self.extensions)
         self.conditions = Conditions(self._tell_conditions)
         sizes = VolumeSizes(settings, self.workload, self._tell_conditions)
         self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes)
@@ -123,7 +125,6 @@ class Agent(Actor):
             settings, self.registration, self.reports, self.executors, self.workload, self.resources, self.queues
         )
         kills = self.tasks.kills
-        self.accountant = self.reports.accountant
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
         self.questions = ClientRequests(settings, self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
@@ -135,6 +136,8 @@ class Agent(Actor):
         self.lending = Oversubscription(settings, self.workload, self.questions, kills, self._tell_conditions)
         self._ending = ""
         self._polls_left = 0
+        for create in extensions:
+            self.extensions.add(create(self))
         parts = (self.registration, self.reports, self.executors, self.tasks, self.questions, self.disk, self.sessions)
         self._parts = Composition(
             (
@@ -150,9 +153,8 @@ class Agent(Actor):
                 self.access,
                 self.resources,
                 sizes,
-                self.accountant,
                 self.lending,
-                *self.more_parts(),
+                *self.extensions.parts,
             ),
             {
                 **self.guards,
@@ -164,10 +166,6 @@ class Agent(Actor):
             },
         )
 
-    def more_parts(self) -> tuple[object, ...]:
-        """Create and return the parts of a subclass. Called once, after the agent's own parts exist."""
-        return ()
-
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         self._parts.on_message(ctx, sender, message)
 
@@ -176,7 +174,7 @@ class Agent(Actor):
 
     @handles(ApplySettings, sender=Sender.PORT)
     def on_apply_settings(self, ctx: Context, sender: Address, message: ApplySettings) -> None:
-        apply_settings(ctx, self.settings, message, self, self.tasks)
+        apply_settings(ctx, self.settings, message, self, self.tasks, *self.extensions.parts)
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self.workload.ended.limit = settings.max_completed_tasks
@@ -187,6 +185,7 @@ class Agent(Actor):
     def on_start(self, ctx: Context) -> None:
         """Load the identity from the records. With earlier state, recover the containers first. Otherwise register at
         once, and terminate any containers that a previous agent left behind."""
+        self.extensions.emit("agent_started", ctx)
         records = ctx.recovered
         identity = records.get(IDENTITY_KEY)
         if isinstance(identity, AgentIdentityRecord) and self._is_copy(ctx, identity):
@@ -288,7 +287,7 @@ class Agent(Actor):
         if unready or not self.registration.on_registered(ctx, sender, message):
             return
         self.access.use(ctx, message.access)
-        self.accountant.on_registered(ctx, message.keeps_history)
+        self.extensions.emit("registered", ctx, message)
         held = self.registration.release(sender, message)
         if self.conditions.blocking is None:  # otherwise they are reported as missing
             for order in held:

@@ -13,10 +13,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, Self
 
-from mesos_actor.actors.actor import SECOND_US, Actor, Context
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import Address, Node
-from mesos_actor.protocol.messages.base import Message
+from ..protocol.errors import LocalError
+from ..protocol.ids import Address, Node
+from ..protocol.messages.base import Message
+from .actor import SECOND_US, Actor, Context
 
 MAX_POSTED = 100_000
 """Limit on queued posted values. Beyond it `post` raises LocalError instead of dropping a value silently."""

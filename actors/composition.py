@@ -1,22 +1,37 @@
 """Composition: an actor made of parts, each with the handlers, timers and steps of its own subject.
 
 Decorators mark the parts' methods: `@handles(Decline, sender=Sender.FRAMEWORK)` (actor.py), `@timer("offers")`,
-`@after_commit(SetWeight)`, `@after_refusal(SetWeight)`, `@recovers(WeightRecord)`. `Composition` builds dispatch tables
-from them once, when the parts are created, so that a message costs one lookup.
+`@after_commit(SetWeight)`, `@after_refusal(SetWeight)`, `@recovers(WeightRecord)`, `@on_event("term_began")`.
+`Composition` builds dispatch tables from them once, when the parts are created, so that a message costs one lookup.
+
+An **extension** is a part that a feature adds to the master or the agent, which do not know its class.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar, get_args
 
-from mesos_actor.actors.actor import Context, Guard
-from mesos_actor.protocol.errors import InternalError
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.base import Message, Record
-from mesos_actor.protocol.senders import Sender
+from ..protocol.errors import InternalError
+from ..protocol.ids import Address
+from ..protocol.messages.base import Message, Record
+from ..protocol.senders import Sender
+from .actor import Context, Guard
 
 M = TypeVar("M", bound=Callable[..., object])
+P = TypeVar("P")
+
+Event = Literal["term_began", "term_ended", "agent_started", "recovered", "registered", "task_launched", "task_updated"]
+"""What an extension can listen to. The arguments after `ctx`:
+
+    term_began      the registry's records, after `@recovers` has seen them
+    term_ended      none
+    agent_started   none; before the agent reads its records
+    recovered       the agent's records by key, after its workload is restored and before any task can end
+    registered      the master's `Registered`
+    task_launched   the `TaskRun` and its `RunTasks`, before the task is persisted
+    task_updated    the `TaskRun` and its new `Status` or `TaskOutcome`, in the handler that persists it
+"""
 
 
 def timer(name: str) -> Callable[[M], M]:
@@ -60,6 +75,16 @@ def recovers(record: type[Record]) -> Callable[[M], M]:
     return mark
 
 
+def on_event(event: Event) -> Callable[[M], M]:
+    """Mark a method `(self, ctx, *arguments)` as a listener of `event`."""
+
+    def mark(method: M) -> M:
+        method.__event__ = event  # type: ignore[attr-defined]
+        return method
+
+    return mark
+
+
 def marked(kind: type) -> Iterator[tuple[str, Any]]:
     """Names and functions of a class that may have marks, inherited ones included."""
     seen = set()
@@ -69,6 +94,34 @@ def marked(kind: type) -> Iterator[tuple[str, Any]]:
                 seen.add(name)
                 if getattr(attribute, "__dict__", None):  # marks are attributes, and most functions have none
                     yield name, attribute
+
+
+class Extensions:
+    """The extensions of one actor, in the order of their creation."""
+
+    def __init__(self) -> None:
+        self.parts: list[object] = []
+        self._listeners: dict[Event, list[Callable[..., None]]] = {event: [] for event in get_args(Event)}
+
+    def add(self, *parts: object) -> None:
+        """Add parts, and subscribe their listeners. Call this before the actor creates its `Composition`."""
+        self.parts += parts
+        for part in parts:
+            for name, function in marked(type(part)):
+                if hasattr(function, "__event__"):
+                    self._listeners[function.__event__].append(getattr(part, name))
+
+    def get(self, kind: type[P]) -> P:
+        """Return the part of this class. Raises InternalError if it has not been added."""
+        for part in self.parts:
+            if isinstance(part, kind):
+                return part
+        raise InternalError(f"the actor has no extension {kind.__name__}; add it before those that need it")
+
+    def emit(self, event: Event, ctx: Context, *arguments: object) -> None:
+        """Call the event's listeners."""
+        for listener in self._listeners[event]:
+            listener(ctx, *arguments)
 
 
 class Composition:

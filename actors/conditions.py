@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.protocol.messages.containers import ReportCondition
-from mesos_actor.protocol.messages.values import Condition
+from ..protocol.messages.containers import ReportCondition
+from ..protocol.messages.values import Condition
+from .actor import Context
 
 
 class Conditions:

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.protocol.messages.discovery import NamedPort
+from ..protocol.messages.discovery import NamedPort
 
 
 class Endpoint(msgspec.Struct, frozen=True):

@@ -14,11 +14,9 @@ from typing import Any, Protocol, Self, cast
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.callbacks import CallbackActor, CallbackHost, Callbacks
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.errors import LocalError, PeerError
-from mesos_actor.protocol.ids import (
+from ..protocol.backoff import Backoff
+from ..protocol.errors import LocalError, PeerError
+from ..protocol.ids import (
     Address,
     AgentId,
     ContainerId,
@@ -29,9 +27,9 @@ from mesos_actor.protocol.ids import (
     UpdateId,
     node_of,
 )
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.bounds import MAX_STATUS_BYTES
-from mesos_actor.protocol.messages.executors import (
+from ..protocol.messages.base import Message
+from ..protocol.messages.bounds import MAX_STATUS_BYTES
+from ..protocol.messages.executors import (
     ExecutorAcknowledged,
     ExecutorRegistered,
     ExecutorUpdate,
@@ -41,10 +39,12 @@ from mesos_actor.protocol.messages.executors import (
     RegisterExecutor,
     ShutdownYourself,
 )
-from mesos_actor.protocol.messages.scheduler import FromExecutor, Posted, Refused, ToExecutor
-from mesos_actor.protocol.messages.values import Status, Task
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
+from ..protocol.messages.scheduler import FromExecutor, Posted, Refused, ToExecutor
+from ..protocol.messages.values import Status, Task
+from ..protocol.senders import Sender
+from ..protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
+from .actor import SECOND_US, Context, handles
+from .callbacks import CallbackActor, CallbackHost, Callbacks
 
 REGISTRATION_BACKOFF_US = SECOND_US
 """The longest pause between registration attempts: half the time that a restarted agent waits for its executors (Mesos:

@@ -11,9 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, Self, cast
 
-from mesos_actor.actors.callbacks import Callbacks
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import (
+from ..protocol.errors import ConfigError
+from ..protocol.ids import (
     AgentId,
     ExecutorId,
     FrameworkId,
@@ -23,13 +22,13 @@ from mesos_actor.protocol.ids import (
     TaskId,
     role_error,
 )
-from mesos_actor.protocol.messages.check_values import Check
-from mesos_actor.protocol.messages.clients import QueryResult
-from mesos_actor.protocol.messages.containers import FileData
-from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
-from mesos_actor.protocol.messages.jobs import SubmitJob
-from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult, Teardown
-from mesos_actor.protocol.messages.values import (
+from ..protocol.messages.check_values import Check
+from ..protocol.messages.clients import QueryResult
+from ..protocol.messages.containers import FileData
+from ..protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
+from ..protocol.messages.jobs import SubmitJob
+from ..protocol.messages.scheduler import Instruction, OperationResult, Teardown
+from ..protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     NO_LIMITS,
     Command,
@@ -48,10 +47,11 @@ from mesos_actor.protocol.messages.values import (
     Uri,
     VolumeMount,
 )
-from mesos_actor.protocol.priorities import PRIORITY_LABEL, REVOCABLE_LABEL, priority_error
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import ResourceOperation
-from mesos_actor.protocol.task_state import TaskState
+from ..protocol.priorities import PRIORITY_LABEL, REVOCABLE_LABEL, priority_error
+from ..protocol.resources.bundle import Resources
+from ..protocol.resources.operations import ResourceOperation
+from ..protocol.task_state import TaskState
+from .callbacks import Callbacks
 
 DEFAULT_REFUSE_S = 5.0
 """How long the rest of an accepted or declined offer is not offered again (Mesos: Filters.refuse_seconds)."""

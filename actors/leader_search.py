@@ -9,8 +9,8 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.ids import Address
+from ..protocol.backoff import Backoff
+from ..protocol.ids import Address
 
 FIRST_PAUSE_US = 500_000
 """The longest first pause between two attempts; then doubled."""

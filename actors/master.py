@@ -7,50 +7,62 @@ registry, or reported again by agents and frameworks.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import cache
+from typing import Any
 
-from mesos_actor.actors.access.audit_relay import AuditRelay
-from mesos_actor.actors.access.secret_store import ClusterKeys
-from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
-from mesos_actor.actors.allocator.interface import Allocator
-from mesos_actor.actors.composition import marked
-from mesos_actor.actors.live_settings import apply_settings
-from mesos_actor.actors.master_parts.leader_term import PARTS, LeaderTerm
-from mesos_actor.actors.master_parts.registry_client import REGISTRY
-from mesos_actor.actors.master_parts.replies import Replies
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
-from mesos_actor.actors.master_parts.tables.term_facts import TermFacts
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.errors import InternalError
-from mesos_actor.protocol.ids import Address, MasterId, Node, Principal, Term, address
-from mesos_actor.protocol.messages.access import OrderServed
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Leader, OnBehalf, WhoLeads
-from mesos_actor.protocol.messages.registry import Following, Leading, ProposalRefused
-from mesos_actor.protocol.messages.reload import ApplySettings, KeysChanged
-from mesos_actor.protocol.messages.scheduler import Refused, Subscribe
-from mesos_actor.protocol.ownership import id_key
-from mesos_actor.protocol.senders import Sender
+from ..protocol.errors import InternalError
+from ..protocol.ids import Address, MasterId, Node, Principal, Term, address
+from ..protocol.messages.access import OrderServed
+from ..protocol.messages.base import Message
+from ..protocol.messages.clients import Leader, OnBehalf, WhoLeads
+from ..protocol.messages.registry import Following, Leading, ProposalRefused
+from ..protocol.messages.reload import ApplySettings, KeysChanged
+from ..protocol.messages.scheduler import Refused, Subscribe
+from ..protocol.ownership import id_key
+from ..protocol.senders import Sender
+from .access.audit_relay import AuditRelay
+from .access.secret_store import ClusterKeys
+from .actor import SECOND_US, Actor, Context, handles
+from .allocator.interface import Allocator
+from .composition import marked
+from .live_settings import apply_settings
+from .master_parts.leader_term import PARTS, LeaderTerm
+from .master_parts.registry_client import REGISTRY
+from .master_parts.replies import Replies
+from .master_parts.tables.cluster_state import ClusterState
+from .master_parts.tables.offer_table import OfferTable
+from .master_parts.tables.term_facts import TermFacts
+from .settings import MasterSettings
 
 ASK_REGISTRY_US = SECOND_US
 """Interval at which a master polls a registry that has not replied yet."""
 ASK_TIMER = "ask-registry"
 
-LEADERS_MESSAGES = frozenset(
-    kind for part in PARTS for _, function in marked(part) for kind in getattr(function, "__handles__", ())
-)
-"""Messages that only the leader handles."""
+
+@cache
+def _handled_by(*parts: Any) -> frozenset[type[Message]]:
+    """Return the classes of the messages that these classes of parts handle."""
+    return frozenset(
+        kind for part in parts for _, method in marked(part) for kind in getattr(method, "__handles__", ())
+    )
 
 
 class Master(Actor):
     """The master actor. It must be named `master` and share its process with an actor named `registry`.
     `make_allocator` creates an empty allocator for each term.
-    `keeps_history`: the process also has the port `history`."""
+    `keeps_history`: the process also has the port `history`.
+    `extensions`: the classes of the features' parts. Each term creates them in this order, with itself as argument."""
 
     def __init__(
-        self, settings: MasterSettings, make_allocator: Callable[[], Allocator], keeps_history: bool = False
+        self,
+        settings: MasterSettings,
+        make_allocator: Callable[[], Allocator],
+        keeps_history: bool = False,
+        extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
+        self._extensions = extensions
+        self._leaders_messages = _handled_by(*PARTS, *extensions)
         self._keeps_history = keeps_history
         self.settings = settings
         self.leadership: LeaderTerm | None = None
@@ -143,7 +155,9 @@ class Master(Actor):
             ctx.now_us,
             self._keeps_history,
         )
-        self.leadership = LeaderTerm(self.settings, facts, self._make_allocator(), self.replies, self._deposed)
+        self.leadership = LeaderTerm(
+            self.settings, facts, self._make_allocator(), self.replies, self._deposed, self._extensions
+        )
         self.leadership.cluster.secrets.keys = self.cluster_keys
         self.leadership.load(ctx, message)
         self._audit_relay.flush(ctx, self.leadership.auditor, Address(""))
@@ -203,7 +217,7 @@ class Master(Actor):
     # -- all else is for the leader
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        if type(message) not in LEADERS_MESSAGES:
+        if type(message) not in self._leaders_messages:
             super().on_message(ctx, sender, message)
         elif self.leadership is not None:
             self.leadership.on_message(ctx, sender, message)

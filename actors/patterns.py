@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import lru_cache
 
-from mesos_actor.protocol.errors import InvalidInput
+from ..protocol.errors import InvalidInput
 
 MAX_PATTERN_CHARS = 256
 MAX_PROGRAM_SIZE = 300

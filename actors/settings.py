@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.protocol.container_settings import ContainerSettings
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.messages.values import DiskRoom
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from ..protocol.container_settings import ContainerSettings
+from ..protocol.ids import Address
+from ..protocol.messages.location import Location
+from ..protocol.messages.values import DiskRoom
+from ..protocol.resources.bundle import Attributes, Resources
 
 
 class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.protocol.ids import UpdateId
-from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
-from mesos_actor.protocol.task_state import TaskState
+from ..protocol.ids import UpdateId
+from ..protocol.ownership import DRAIN, PREEMPTION
+from ..protocol.task_state import TaskState
 
 Change = tuple[int, str, str, str]
 """`(time_us, state, reason, message)`"""

@@ -1,10 +1,9 @@
-"""Applications: the command line, the daemon, the chaos test, and Python calls on a cluster.
+"""Applications: the command line, the daemon, the gateway's process and the chaos test.
 
-All components are assembled here, so this folder may import all others, and none imports it.
+The kernel and the features are assembled here, so this folder may import all others, and none imports it.
 
-    mesos-actor ─▶ cli/ ─ start ─▶ daemon/ (master, agent) ─ --http ─▶ port_sharing/ ─▶ gateway/ (Mesos' HTTP APIs)
+    mesos-actor ─▶ cli/ ─ start ─▶ daemon/ (master, agent) ─ --http ─▶ gateway/
                         ─ chaos ─▶ chaos/
-    ClusterExecutor ─▶ callables/
 
 Read `cli/app`, then `daemon/process`.
 """

@@ -28,7 +28,7 @@ from control_plane import start_agents, stop_agents
 from local_cluster import LocalCluster, cpu_s, local_cluster, memory_mib, quiet
 from tasks import Trues, throughput
 
-from mesos_actor.apps.gateway.credentials import create_secret
+from mesos_actor.features.gateway.shell.credentials import create_secret
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.runtime.local_processes import read_process

@@ -25,11 +25,11 @@ from control_plane import start_agents, stop_agents
 from local_cluster import cpu_s, local_cluster, quiet
 from tasks import throughput
 
-from mesos_actor.apps.history.database import WRITING
+from mesos_actor.features.history.shell.database import WRITING
+from mesos_actor.features.history.shell.queries import answer
+from mesos_actor.features.history.shell.store import HistoryStore
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.history import DAY_US, HistoryRows, QueryHistory, ReadHistory, TaskHistory
-from mesos_actor.runtime.history.queries import answer
-from mesos_actor.runtime.history.store import HistoryStore
 
 TASKS, ROUNDS = 2_000, 3
 LAST_REPORT_S = 1.0

@@ -18,9 +18,9 @@ from unittest.mock import patch
 from mesos_actor import Framework, Offer, Resources, command_task
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.allocator.state import PriorityRanges
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.actors.sharing.preemption import Preemption
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas

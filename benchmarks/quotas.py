@@ -24,9 +24,9 @@ from local_cluster import LocalCluster, local_cluster, quiet
 
 import mesos_actor
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.apps.chaos.flood import make_key
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.values import Status

@@ -35,8 +35,8 @@ from local_cluster import LocalCluster, cpu_s, local_cluster, memory_mib, quiet
 
 from mesos_actor import Command, Framework, Offer, Status, Task, TaskState
 from mesos_actor.actors.actor import Actor, Context, handles
-from mesos_actor.actors.schedulers.placement import fill
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.features.jobs.placement import fill
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Role, Term, local
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import (

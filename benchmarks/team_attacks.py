@@ -29,8 +29,8 @@ from costly_clients import PAUSE_S, Speaker
 from gateway import SCHEDULER, next_event
 from local_cluster import local_cluster, memory_mib, quiet
 
-from mesos_actor.actors.gateway_parts.answers import PROTOBUF
-from mesos_actor.apps.gateway.credentials import create_secret
+from mesos_actor.features.gateway.shell.credentials import create_secret
+from mesos_actor.features.mesos_api.encoding.media_types import PROTOBUF
 from mesos_actor.protocol.ids import ExecutorId, FrameworkId, OfferId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.scheduler import Accept, Offers, Subscribed, Suppress

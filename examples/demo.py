@@ -30,10 +30,10 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextC
 
 import mesos_actor
 from mesos_actor import Offer, Status, Task, TaskState
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
-from mesos_actor.apps.gateway.credentials import create_secret
+from mesos_actor.features.gateway.shell.credentials import create_secret
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.isolation.selection import possible_here
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.runtime.client import Client

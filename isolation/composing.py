@@ -11,11 +11,9 @@ import random
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from mesos_actor.isolation.containerizer import ACCEPTS, Containerizer
-from mesos_actor.isolation.pipeline.answers import NOT_KNOWN
-from mesos_actor.protocol.ids import Address, ContainerId, Node, Principal, local
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
+from ..protocol.ids import Address, ContainerId, Node, Principal, local
+from ..protocol.messages.base import Message
+from ..protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     ContainersRecovered,
@@ -30,8 +28,10 @@ from mesos_actor.protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from mesos_actor.protocol.ports import Outlet, TimerHandle
-from mesos_actor.protocol.senders import may_send
+from ..protocol.ports import Outlet, TimerHandle
+from ..protocol.senders import may_send
+from .containerizer import ACCEPTS, Containerizer
+from .pipeline.answers import NOT_KNOWN
 
 NO_CONTAINERS = "process"
 """The kind that runs commands on the host only."""

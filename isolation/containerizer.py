@@ -35,12 +35,10 @@ from typing import Protocol
 
 import msgspec
 
-from mesos_actor.isolation.disk.ledger import DiskLedger
-from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
-from mesos_actor.protocol.container_settings import ContainerSettings
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
+from ..protocol.container_settings import ContainerSettings
+from ..protocol.ids import ContainerId
+from ..protocol.messages.base import Message
+from ..protocol.messages.containers import (
     ForgetContainer,
     KillContainer,
     LaunchContainer,
@@ -49,9 +47,11 @@ from mesos_actor.protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from mesos_actor.protocol.ports import Port
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation.network import DEFAULT_SUBNET
+from ..protocol.ports import Port
+from ..protocol.senders import Sender
+from ..protocol.validation.network import DEFAULT_SUBNET
+from .disk.ledger import DiskLedger
+from .pipeline.fetch import DEFAULT_SOURCES, Sources
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (

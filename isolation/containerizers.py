@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import cast
 
-from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
-from mesos_actor.protocol.errors import ConfigError
+from ..protocol.errors import ConfigError
+from .containerizer import Containerizer, ContainerizerConfig
 
 GROUP = "mesos_actor.containerizers"
 """The group of entry points."""
@@ -15,21 +15,21 @@ Make = Callable[[ContainerizerConfig], Containerizer]
 
 
 def _process(config: ContainerizerConfig) -> Containerizer:
-    from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+    from .pipeline.pipeline import ProcessContainerizer
 
     return ProcessContainerizer(config.work_dir, config.executor_environment, sources=config.sources)
 
 
 def _linux(config: ContainerizerConfig) -> Containerizer:
-    from mesos_actor.isolation.linux import LinuxContainerizer
+    from .linux import LinuxContainerizer
 
     return LinuxContainerizer(config)
 
 
 def _docker(config: ContainerizerConfig) -> Containerizer:
     """Raises ConfigError if no engine responds: an operator who enables Docker expects it to work."""
-    from mesos_actor.isolation.docker.containerizer import DockerContainerizer
-    from mesos_actor.isolation.docker.engine import EngineError, open_engine
+    from .docker.containerizer import DockerContainerizer
+    from .docker.engine import EngineError, open_engine
 
     try:
         with closing(open_engine()) as engine:

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resource, Resources
+from ..protocol.resources.bundle import MIB, MILLI, Resource, Resources
 
 DEFAULT_CPUS = 1
 DEFAULT_MEM_MB = 1_024

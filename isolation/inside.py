@@ -15,7 +15,7 @@ import os
 import stat
 from collections.abc import Callable
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
+from .confinement import syscalls as linux_calls
 
 NO_LINKS = linux_calls.RESOLVE_BENEATH | linux_calls.RESOLVE_NO_SYMLINKS
 """For unpacking archives and layers: follow no symlinks."""

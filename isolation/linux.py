@@ -11,34 +11,34 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.cpu_set_isolator import ProcessorsIsolator
-from mesos_actor.isolation.cgroups.isolator import CgroupIsolator
-from mesos_actor.isolation.cgroups.limits import UNLIMITED
-from mesos_actor.isolation.cgroups.lock_holders import LockHoldersIsolator
-from mesos_actor.isolation.cgroups.reclaim import ReclaimIsolator
-from mesos_actor.isolation.cgroups.team_memory import TeamMemoryIsolator
-from mesos_actor.isolation.cgroups.team_weights import TeamWeightsIsolator
-from mesos_actor.isolation.cgroups.tree import TREE, make_tree
-from mesos_actor.isolation.confinement.isolator import RootIsolator
-from mesos_actor.isolation.containerizer import ContainerizerConfig
-from mesos_actor.isolation.devices.gpus import discover
-from mesos_actor.isolation.devices.isolator import DevicesIsolator
-from mesos_actor.isolation.disk.isolator import DiskIsolator
-from mesos_actor.isolation.disk.quota import is_in_memory
-from mesos_actor.isolation.host_resources import measure
-from mesos_actor.isolation.images.garbage import team_max_bytes
-from mesos_actor.isolation.launcher.client import IDLE_S
-from mesos_actor.isolation.network.commands import NetworkHost
-from mesos_actor.isolation.network.connections import ConnectionSweeper
-from mesos_actor.isolation.network.isolator import NetworkIsolator
-from mesos_actor.isolation.network.memory_watch import SocketMemoryWatch
-from mesos_actor.isolation.network.port_filter import PortsIsolator
-from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolator
-from mesos_actor.isolation.pipeline.paths import sandboxes_of
-from mesos_actor.isolation.pipeline.periodic import PeriodicIsolator
-from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.isolation.pipeline.predecessors import PredecessorsIsolator
+from .cgroups.cpu_set_isolator import ProcessorsIsolator
+from .cgroups.isolator import CgroupIsolator
+from .cgroups.limits import UNLIMITED
+from .cgroups.lock_holders import LockHoldersIsolator
+from .cgroups.reclaim import ReclaimIsolator
+from .cgroups.team_memory import TeamMemoryIsolator
+from .cgroups.team_weights import TeamWeightsIsolator
+from .cgroups.tree import TREE, make_tree
+from .confinement.isolator import RootIsolator
+from .containerizer import ContainerizerConfig
+from .devices.gpus import discover
+from .devices.isolator import DevicesIsolator
+from .disk.isolator import DiskIsolator
+from .disk.quota import is_in_memory
+from .host_resources import measure
+from .images.garbage import team_max_bytes
+from .launcher.client import IDLE_S
+from .network.commands import NetworkHost
+from .network.connections import ConnectionSweeper
+from .network.isolator import NetworkIsolator
+from .network.memory_watch import SocketMemoryWatch
+from .network.port_filter import PortsIsolator
+from .pipeline.exit_reports import EXIT_REPEAT_US
+from .pipeline.isolator import BaseIsolator, Isolator
+from .pipeline.paths import sandboxes_of
+from .pipeline.periodic import PeriodicIsolator
+from .pipeline.pipeline import ProcessContainerizer
+from .pipeline.predecessors import PredecessorsIsolator
 
 _DIGEST_CHARACTERS = 8
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from mesos_actor.isolation.inside import open_inside
+from .inside import open_inside
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 

@@ -15,20 +15,20 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
-from mesos_actor.isolation.inside import INNER_LINKS, open_inside
-from mesos_actor.isolation.launcher.process_tree import boot_id
-from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
-from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.isolation.sandbox_collector import SandboxCollector
-from mesos_actor.isolation.sandbox_listing import list_files
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, ContainerId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, ReadFile
-from mesos_actor.protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.senders import Sender, may_send
+from ..protocol.errors import InvalidInput
+from ..protocol.ids import Address, ContainerId, Principal
+from ..protocol.messages.base import Message
+from ..protocol.messages.containers import CollectGarbage, FileData, ReadFile
+from ..protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
+from ..protocol.ports import Outlet
+from ..protocol.senders import Sender, may_send
+from .inside import INNER_LINKS, open_inside
+from .launcher.process_tree import boot_id
+from .output.files import STREAMS, OutputFiles, Span, open_sandbox
+from .pipeline.paths import sandbox_of
+from .pipeline.threads import Threads
+from .sandbox_collector import SandboxCollector
+from .sandbox_listing import list_files
 
 MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""

@@ -7,16 +7,16 @@ import functools
 from collections.abc import Mapping
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.isolation.sandbox import ReadError, read_piece
-from mesos_actor.isolation.sandbox_listing import list_directory
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, Principal
-from mesos_actor.protocol.messages.agent_api import InspectPath, PathContents
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.senders import Sender, may_send
+from ..protocol.errors import InvalidInput
+from ..protocol.ids import Address, Principal
+from ..protocol.messages.agent_api import InspectPath, PathContents
+from ..protocol.messages.base import Message
+from ..protocol.ports import Outlet
+from ..protocol.senders import Sender, may_send
+from .pipeline.paths import sandbox_of
+from .pipeline.threads import Threads
+from .sandbox import ReadError, read_piece
+from .sandbox_listing import list_directory
 
 MAX_ENTRIES = 10_000
 """Limit on the entries listed of one directory."""

@@ -19,16 +19,16 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from mesos_actor.isolation.disk.ledger import space_of
-from mesos_actor.isolation.disk.leftovers import remove_project
-from mesos_actor.isolation.disk.projects import charged_bytes
-from mesos_actor.isolation.disk.usage import measured
-from mesos_actor.isolation.pipeline.paths import directory_name, roots_of, sandboxes_of
-from mesos_actor.isolation.removal import remove_tree
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import CollectGarbage, GarbageCollected
-from mesos_actor.protocol.sandbox_age import EndedSandbox, allowed_age_ms, fair_removals
+from ..protocol.errors import InvalidInput
+from ..protocol.ids import ContainerId
+from ..protocol.messages.containers import CollectGarbage, GarbageCollected
+from ..protocol.sandbox_age import EndedSandbox, allowed_age_ms, fair_removals
+from .disk.ledger import space_of
+from .disk.leftovers import remove_project
+from .disk.projects import charged_bytes
+from .disk.usage import measured
+from .pipeline.paths import directory_name, roots_of, sandboxes_of
+from .removal import remove_tree
 
 MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""

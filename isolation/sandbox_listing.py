@@ -12,10 +12,10 @@ import pwd
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 
-from mesos_actor.isolation.inside import INNER_LINKS, open_inside
-from mesos_actor.isolation.output.files import open_sandbox
-from mesos_actor.protocol.messages.bounds import MAX_FEW
-from mesos_actor.protocol.messages.listings import DirectoryEntry, FileList, ListFiles
+from ..protocol.messages.bounds import MAX_FEW
+from ..protocol.messages.listings import DirectoryEntry, FileList, ListFiles
+from .inside import INNER_LINKS, open_inside
+from .output.files import open_sandbox
 
 MAX_SCANNED = 1_000_000
 """A directory with more entries cannot be listed."""

@@ -12,8 +12,8 @@ from typing import Literal
 
 import msgspec
 
-from mesos_actor.isolation.cgroups.host import Missing, find
-from mesos_actor.protocol.errors import ConfigError
+from ..protocol.errors import ConfigError
+from .cgroups.host import Missing, find
 
 Isolation = Literal["cgroups", "process"]
 NAMES: tuple[Isolation, ...] = ("cgroups", "process")

@@ -7,13 +7,13 @@ import os
 from collections.abc import Collection
 from pathlib import Path
 
-from mesos_actor.isolation.disk.quota import allocates_ahead, why_no_quotas
-from mesos_actor.isolation.network.commands import NetworkHost
-from mesos_actor.isolation.network.rules import SOURCE_PORTS
-from mesos_actor.isolation.privacy.plan import can_fix_projects
-from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.team_limits import MEM_PER_PID_BYTES, MEM_PER_TERMINAL_BYTES
+from ..protocol.resources import ranges
+from ..protocol.resources.bundle import Resources
+from ..protocol.validation.team_limits import MEM_PER_PID_BYTES, MEM_PER_TERMINAL_BYTES
+from .disk.quota import allocates_ahead, why_no_quotas
+from .network.commands import NetworkHost
+from .network.rules import SOURCE_PORTS
+from .privacy.plan import can_fix_projects
 
 SYSCTL = Path("/proc/sys")
 AIO_EVENT_BYTES = 32

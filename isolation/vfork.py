@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from mesos_actor.isolation.launcher.vfork import CgroupRefused, start
+from .launcher.vfork import CgroupRefused, start
 
 __all__ = ["CgroupRefused", "start"]

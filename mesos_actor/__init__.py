@@ -15,22 +15,22 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from mesos_actor.actors.commands.results import JobFailed, JobLocation, JobResult, JobState
+    from mesos_actor.actors.constraints import site_of
     from mesos_actor.actors.executor import Executor, ExecutorActor
     from mesos_actor.actors.framework import Framework, KnownTask, command_task, executor_task
     from mesos_actor.actors.framework_parts.driver import FrameworkActor
-    from mesos_actor.actors.schedulers.constraints import site_of
-    from mesos_actor.actors.schedulers.scoring import Placement
-    from mesos_actor.actors.user_actors.api import Actor, Answer, DeadLetter, Group, Ref
-    from mesos_actor.actors.user_actors.cluster import BaseCluster
-    from mesos_actor.actors.user_actors.errors import ActorCrashed, ActorError, NotDelivered, OutcomeUnknown, Rejected
-    from mesos_actor.actors.user_actors.frames import ActorInfo
-    from mesos_actor.apps.callables.executor import ClusterExecutor, WorkerLost
-    from mesos_actor.apps.commands.client import Commands
-    from mesos_actor.apps.commands.detached import DetachedJobs
-    from mesos_actor.apps.commands.job import Job
-    from mesos_actor.apps.user_actors.cluster import Cluster
-    from mesos_actor.apps.user_actors.in_process import InProcessCluster
+    from mesos_actor.features.calls.shell.executor import ClusterExecutor, WorkerLost
+    from mesos_actor.features.commands.results import JobFailed, JobLocation, JobResult, JobState
+    from mesos_actor.features.commands.shell.client import Commands
+    from mesos_actor.features.commands.shell.detached import DetachedJobs
+    from mesos_actor.features.commands.shell.job import Job
+    from mesos_actor.features.jobs.scoring import Placement
+    from mesos_actor.features.user_actors.api import Actor, Answer, DeadLetter, Group, Ref
+    from mesos_actor.features.user_actors.cluster import BaseCluster
+    from mesos_actor.features.user_actors.errors import ActorCrashed, ActorError, NotDelivered, OutcomeUnknown, Rejected
+    from mesos_actor.features.user_actors.frames import ActorInfo
+    from mesos_actor.features.user_actors.shell.cluster import Cluster
+    from mesos_actor.features.user_actors.shell.in_process import InProcessCluster
     from mesos_actor.protocol.errors import (
         ConfigError,
         InvalidInput,
@@ -85,29 +85,29 @@ _HOMES = {
     "FrameworkId": "mesos_actor.protocol.ids",
     "ExecutorId": "mesos_actor.protocol.ids",
     "AgentId": "mesos_actor.protocol.ids",
-    "WorkerLost": "mesos_actor.apps.callables.executor",
-    "ClusterExecutor": "mesos_actor.apps.callables.executor",
-    "DetachedJobs": "mesos_actor.apps.commands.detached",
-    "Commands": "mesos_actor.apps.commands.client",
-    "Job": "mesos_actor.apps.commands.job",
-    "JobFailed": "mesos_actor.actors.commands.results",
-    "JobLocation": "mesos_actor.actors.commands.results",
-    "JobResult": "mesos_actor.actors.commands.results",
-    "JobState": "mesos_actor.actors.commands.results",
-    "Actor": "mesos_actor.actors.user_actors.api",
-    "Answer": "mesos_actor.actors.user_actors.api",
-    "DeadLetter": "mesos_actor.actors.user_actors.api",
-    "Group": "mesos_actor.actors.user_actors.api",
-    "Ref": "mesos_actor.actors.user_actors.api",
-    "ActorCrashed": "mesos_actor.actors.user_actors.errors",
-    "ActorError": "mesos_actor.actors.user_actors.errors",
-    "NotDelivered": "mesos_actor.actors.user_actors.errors",
-    "OutcomeUnknown": "mesos_actor.actors.user_actors.errors",
-    "Rejected": "mesos_actor.actors.user_actors.errors",
-    "BaseCluster": "mesos_actor.actors.user_actors.cluster",
-    "ActorInfo": "mesos_actor.actors.user_actors.frames",
-    "Cluster": "mesos_actor.apps.user_actors.cluster",
-    "InProcessCluster": "mesos_actor.apps.user_actors.in_process",
+    "WorkerLost": "mesos_actor.features.calls.shell.executor",
+    "ClusterExecutor": "mesos_actor.features.calls.shell.executor",
+    "DetachedJobs": "mesos_actor.features.commands.shell.detached",
+    "Commands": "mesos_actor.features.commands.shell.client",
+    "Job": "mesos_actor.features.commands.shell.job",
+    "JobFailed": "mesos_actor.features.commands.results",
+    "JobLocation": "mesos_actor.features.commands.results",
+    "JobResult": "mesos_actor.features.commands.results",
+    "JobState": "mesos_actor.features.commands.results",
+    "Actor": "mesos_actor.features.user_actors.api",
+    "Answer": "mesos_actor.features.user_actors.api",
+    "DeadLetter": "mesos_actor.features.user_actors.api",
+    "Group": "mesos_actor.features.user_actors.api",
+    "Ref": "mesos_actor.features.user_actors.api",
+    "ActorCrashed": "mesos_actor.features.user_actors.errors",
+    "ActorError": "mesos_actor.features.user_actors.errors",
+    "NotDelivered": "mesos_actor.features.user_actors.errors",
+    "OutcomeUnknown": "mesos_actor.features.user_actors.errors",
+    "Rejected": "mesos_actor.features.user_actors.errors",
+    "BaseCluster": "mesos_actor.features.user_actors.cluster",
+    "ActorInfo": "mesos_actor.features.user_actors.frames",
+    "Cluster": "mesos_actor.features.user_actors.shell.cluster",
+    "InProcessCluster": "mesos_actor.features.user_actors.shell.in_process",
     "Session": "mesos_actor.runtime.session",
     "run_executor": "mesos_actor.runtime.session",
     "running": "mesos_actor.runtime.session",
@@ -129,8 +129,8 @@ _HOMES = {
     "Offer": "mesos_actor.protocol.messages.values",
     "OutputLimit": "mesos_actor.protocol.messages.values",
     "RLimit": "mesos_actor.protocol.messages.values",
-    "Placement": "mesos_actor.actors.schedulers.scoring",
-    "site_of": "mesos_actor.actors.schedulers.constraints",
+    "Placement": "mesos_actor.features.jobs.scoring",
+    "site_of": "mesos_actor.actors.constraints",
     "Discovery": "mesos_actor.protocol.messages.discovery",
     "NamedPort": "mesos_actor.protocol.messages.discovery",
     "PortMapping": "mesos_actor.protocol.messages.values",

@@ -1,7 +1,7 @@
 """`python -m mesos_actor.call_worker` runs a worker of `ClusterExecutor`. Do not rename this module: clients of other
 releases use its name in the commands that agents run."""
 
-from mesos_actor.apps.callables.worker import main
+from mesos_actor.features.calls.shell.worker import main
 
 if __name__ == "__main__":
     main()

@@ -16,13 +16,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesos_actor.protocol.fair_bounds import is_full_for
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.messages.access import AccessRule, AccessTable
-from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
-from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL, TRUSTED, may_act_for
-from mesos_actor.protocol.validation.network import BRIDGE, SEGMENTS
-from mesos_actor.protocol.validation.team_limits import among_teams_error, team_limits_error
+from .fair_bounds import is_full_for
+from .ids import Principal
+from .messages.access import AccessRule, AccessTable
+from .messages.values import Command, FrameworkInfo, Task
+from .ownership import AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL, TRUSTED, may_act_for
+from .validation.network import BRIDGE, SEGMENTS
+from .validation.team_limits import among_teams_error, team_limits_error
 
 RIGHTS = {
     "view": "see the frameworks, tasks, labels and usage of all roles",

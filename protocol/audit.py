@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 import msgspec
 
-from mesos_actor.protocol.messages.access import AuditLine, OrderServed
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.validation.quotas import amounts_text
+from .messages.access import AuditLine, OrderServed
+from .messages.base import Message
+from .messages.quotas import Quota
+from .messages.secrets import SecretValue
+from .validation.quotas import amounts_text
 
 MAX_LINES = 20_000
 """Lines of all principals. Above this, the principal with the most lines loses its oldest."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
-from mesos_actor.protocol.messages.location import Location
+from .messages.location import Location
 
 
 def copied(before: Location, now: Location) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import random
 
-from mesos_actor.protocol.ids import Principal
+from .ids import Principal
 
 LOCAL = Principal("local")
 """The actors of one process."""

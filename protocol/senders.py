@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import Enum
 
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from .ids import Principal
+from .messages.base import Message
+from .ownership import LOCAL, TRUSTED
 
 
 class Sender(Enum):

@@ -10,8 +10,8 @@ from bisect import bisect_left, insort
 
 import msgspec
 
-from mesos_actor.protocol.ids import FrameworkId, Principal
-from mesos_actor.protocol.messages.registry import FrameworkRecord
+from ..protocol.ids import FrameworkId, Principal
+from ..protocol.messages.registry import FrameworkRecord
 
 ENCODER = msgspec.msgpack.Encoder()
 CHUNK_OVERHEAD_BYTES = 16

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from mesos_actor.protocol.errors import DiskFull
-from mesos_actor.protocol.ids import Address, Node, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.raft.node import RegistryPort
+from ..protocol.errors import DiskFull
+from ..protocol.ids import Address, Node, Principal
+from ..protocol.messages.base import Message
+from .node import RegistryPort
 
 SLOW_SYNC_US = 2_000
 """After a sync that took this long, the next one runs in the background. A quicker one is not worth two more wakes."""

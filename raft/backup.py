@@ -22,11 +22,11 @@ from typing import Annotated, NoReturn
 
 import msgspec
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ClusterId, Term, agent_id, framework_id, role_error
-from mesos_actor.protocol.messages.events import EVENT_KINDS
-from mesos_actor.protocol.messages.raft import MAX_BACKUP_BYTES
-from mesos_actor.protocol.messages.registry import (
+from ..protocol.errors import InvalidInput
+from ..protocol.ids import ClusterId, Term, agent_id, framework_id, role_error
+from ..protocol.messages.events import EVENT_KINDS
+from ..protocol.messages.raft import MAX_BACKUP_BYTES
+from ..protocol.messages.registry import (
     AccessRecord,
     AgentRecord,
     AnyClusterRecord,
@@ -40,10 +40,10 @@ from mesos_actor.protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from mesos_actor.protocol.validation.access import changed_table
-from mesos_actor.protocol.validation.hosts import check_maintenance
-from mesos_actor.protocol.validation.quotas import update_error
-from mesos_actor.raft.registry_state import MAX_WEIGHT_MILLI
+from ..protocol.validation.access import changed_table
+from ..protocol.validation.hosts import check_maintenance
+from ..protocol.validation.quotas import update_error
+from .registry_state import MAX_WEIGHT_MILLI
 
 FORMAT = "mesos-actor registry"
 VERSION = 1

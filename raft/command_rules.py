@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.access import ORDER_RIGHTS
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.messages.registry import (
+from ..protocol.access import ORDER_RIGHTS
+from ..protocol.ids import Principal
+from ..protocol.messages.registry import (
     FIRST_VERSION,
     AdmitFramework,
     AppendToJob,
@@ -16,10 +16,10 @@ from mesos_actor.protocol.messages.registry import (
     SetSecret,
     UpdateFramework,
 )
-from mesos_actor.protocol.ownership import may_act_for
-from mesos_actor.raft.accounts import size_of
-from mesos_actor.raft.registry_records import RegistryState
-from mesos_actor.raft.segment import MAX_COMMAND_BYTES
+from ..protocol.ownership import may_act_for
+from .accounts import size_of
+from .registry_records import RegistryState
+from .segment import MAX_COMMAND_BYTES
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""

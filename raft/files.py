@@ -17,12 +17,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn, Protocol
 
-from mesos_actor.protocol.errors import DiskFull, StorageError
-from mesos_actor.raft.memory_files import REPLACE_STEPS, SECTOR_BYTES, Died, MemoryFiles
-from mesos_actor.runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, explained, is_name
-from mesos_actor.runtime.reserve import FULL, REFUSED
-from mesos_actor.runtime.store import lock_directory, sync_directory
-from mesos_actor.transport.descriptors import reserved
+from ..protocol.errors import DiskFull, StorageError
+from ..runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, explained, is_name
+from ..runtime.reserve import FULL, REFUSED
+from ..runtime.store import lock_directory, sync_directory
+from ..transport.descriptors import reserved
+from .memory_files import REPLACE_STEPS, SECTOR_BYTES, Died, MemoryFiles
 
 __all__ = ["REPLACE_STEPS", "Died", "DirectoryFiles", "Files", "MemoryFiles"]
 

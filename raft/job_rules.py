@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import dns_name
-from mesos_actor.protocol.messages.jobs import MAX_CHUNKS, Job
-from mesos_actor.protocol.messages.registry import AppendToJob, CreateJob, FrameworkRecord
-from mesos_actor.raft.registry_records import RegistryState
+from ..protocol.ids import dns_name
+from ..protocol.messages.jobs import MAX_CHUNKS, Job
+from ..protocol.messages.registry import AppendToJob, CreateJob, FrameworkRecord
+from .registry_records import RegistryState
 
 ADMISSION_PERCENT = 75
 """The part of a principal's space that new jobs may fill. The rest is for the state of its running jobs."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from mesos_actor.protocol.ids import OperationId, Term
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.raft import Appended, ChunkTaken, Origin, TakeOver
-from mesos_actor.protocol.messages.registry import ReplaceMember
-from mesos_actor.raft.log import Journal
-from mesos_actor.raft.membership import Membership
-from mesos_actor.raft.progress import Blob, Progress
-from mesos_actor.raft.pysyncobj_core import Engine
-from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal
+from ..protocol.ids import OperationId, Term
+from ..protocol.messages.base import Message
+from ..protocol.messages.raft import Appended, ChunkTaken, Origin, TakeOver
+from ..protocol.messages.registry import ReplaceMember
+from .log import Journal
+from .membership import Membership
+from .progress import Blob, Progress
+from .pysyncobj_core import Engine
+from .state_machine import Proposal, RegistryStateMachine, encode_proposal
 
 TRANSFER_S = 2.0
 """The timeout of a leadership transfer."""

@@ -20,10 +20,12 @@ from typing import overload
 
 import msgspec
 
-from mesos_actor.protocol.errors import InternalError, LocalError, StorageError
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.raft.files import Files
-from mesos_actor.raft.segment import (
+from ..protocol.errors import InternalError, LocalError, StorageError
+from ..protocol.messages.location import Location
+from ..runtime.checksummed import Newer, Unusable, seal, unseal
+from ..runtime.high_water import decode_mark, encode_mark
+from .files import Files
+from .segment import (
     MAX_COMMAND_BYTES,
     MAX_VOTE_BYTES,
     REPAIR,
@@ -41,8 +43,6 @@ from mesos_actor.raft.segment import (
     segment_name,
     segment_sequences,
 )
-from mesos_actor.runtime.checksummed import Newer, Unusable, seal, unseal
-from mesos_actor.runtime.high_water import decode_mark, encode_mark
 
 __all__ = ["MAX_COMMAND_BYTES", "SEGMENT_BYTES", "Entry", "Identity", "Journal", "read_identity", "write_identity"]
 

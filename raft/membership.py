@@ -22,11 +22,11 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.protocol.ids import ClusterId, Term
-from mesos_actor.protocol.messages.raft import Hello, Origin
-from mesos_actor.raft.log import Identity
-from mesos_actor.raft.state_machine import FORMAT_VERSION, NamedDisks, RegistryStateMachine, disks_named_in
+from ..protocol.errors import StorageError
+from ..protocol.ids import ClusterId, Term
+from ..protocol.messages.raft import Hello, Origin
+from .log import Identity
+from .state_machine import FORMAT_VERSION, NamedDisks, RegistryStateMachine, disks_named_in
 
 _CHANGING = (b"FoundCluster", b"ReplaceMember")
 

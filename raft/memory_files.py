@@ -9,8 +9,8 @@ import errno
 import random
 from collections.abc import Callable, Collection, Mapping
 
-from mesos_actor.protocol.errors import DiskFull, StorageError
-from mesos_actor.runtime.file_names import checked_name, explained
+from ..protocol.errors import DiskFull, StorageError
+from ..runtime.file_names import checked_name, explained
 
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically."""

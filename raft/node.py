@@ -13,13 +13,13 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesos_actor.protocol.errors import DiskFull, StorageError
-from mesos_actor.protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import WhoLeads
-from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.messages.raft import (
+from ..protocol.errors import DiskFull, StorageError
+from ..protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
+from ..protocol.messages.base import Message
+from ..protocol.messages.clients import WhoLeads
+from ..protocol.messages.containers import DiskSpace, ReportCondition
+from ..protocol.messages.location import Location
+from ..protocol.messages.raft import (
     Appended,
     AppendEntries,
     ChunkTaken,
@@ -33,7 +33,7 @@ from mesos_actor.protocol.messages.raft import (
     TransferLeadership,
     Vote,
 )
-from mesos_actor.protocol.messages.registry import (
+from ..protocol.messages.registry import (
     Committed,
     Following,
     FoundCluster,
@@ -41,22 +41,22 @@ from mesos_actor.protocol.messages.registry import (
     ProposalRefused,
     Propose,
 )
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.ports import Outlet, TimerHandle
-from mesos_actor.protocol.senders import Sender, may_send
-from mesos_actor.raft import operator_requests
-from mesos_actor.raft.command_rules import entry_error
-from mesos_actor.raft.files import Files
-from mesos_actor.raft.log import write_identity
-from mesos_actor.raft.node_settings import NodeSettings
-from mesos_actor.raft.open_directory import Start, names_of, open_directory
-from mesos_actor.raft.progress import Absences, Clocks
-from mesos_actor.raft.registry_state import Applied
-from mesos_actor.raft.replica import Replica
-from mesos_actor.raft.room import RETRY_US, Disks, Room
-from mesos_actor.raft.snapshot_writer import SnapshotWriter
-from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
+from ..protocol.messages.scheduler import Refused
+from ..protocol.ownership import LOCAL
+from ..protocol.ports import Outlet, TimerHandle
+from ..protocol.senders import Sender, may_send
+from . import operator_requests
+from .command_rules import entry_error
+from .files import Files
+from .log import write_identity
+from .node_settings import NodeSettings
+from .open_directory import Start, names_of, open_directory
+from .progress import Absences, Clocks
+from .registry_state import Applied
+from .replica import Replica
+from .room import RETRY_US, Disks, Room
+from .snapshot_writer import SnapshotWriter
+from .state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
 
 PEER_MESSAGES = (RequestVote, Vote, AppendEntries, Appended, InstallChunk, ChunkTaken, TakeOver, Hello)
 ACCEPTS: Mapping[type[Message], Sender] = {

@@ -6,7 +6,7 @@ from typing import Protocol
 
 import msgspec
 
-from mesos_actor.raft.pysyncobj_core import Timing
+from .pysyncobj_core import Timing
 
 
 class MasterChoices(Protocol):

@@ -7,21 +7,21 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.protocol.errors import ConfigError, InvalidInput, StorageError
-from mesos_actor.protocol.ids import Term
-from mesos_actor.protocol.messages.registry import (
+from ..protocol.errors import ConfigError, InvalidInput, StorageError
+from ..protocol.ids import Term
+from ..protocol.messages.registry import (
     AnyClusterRecord,
     ClusterRecord,
     ClusterRecords,
     FrameworkRecord,
     MemberRecord,
 )
-from mesos_actor.raft.backup import Backup, digest
-from mesos_actor.raft.files import DirectoryFiles, Files
-from mesos_actor.raft.log import Identity, Journal, read_identity, write_identity
-from mesos_actor.raft.open_directory import names_of
-from mesos_actor.raft.snapshot import Snapshot, SnapshotStore
-from mesos_actor.raft.state_machine import Image, RegistryStateMachine, encode_image
+from .backup import Backup, digest
+from .files import DirectoryFiles, Files
+from .log import Identity, Journal, read_identity, write_identity
+from .open_directory import names_of
+from .snapshot import Snapshot, SnapshotStore
+from .state_machine import Image, RegistryStateMachine, encode_image
 
 SEGMENT_BYTES = 8 << 20
 ID_GAP = 100_000

@@ -7,13 +7,13 @@ from typing import Literal
 
 import msgspec
 
-from mesos_actor.protocol.errors import ConfigError, StorageError
-from mesos_actor.protocol.location import copied, known
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.raft.files import Files
-from mesos_actor.raft.log import Identity, Journal, read_identity, write_identity
-from mesos_actor.raft.segment import HEADER_BYTES, segment_sequences
-from mesos_actor.raft.snapshot import SnapshotStore
+from ..protocol.errors import ConfigError, StorageError
+from ..protocol.location import copied, known
+from ..protocol.messages.location import Location
+from .files import Files
+from .log import Identity, Journal, read_identity, write_identity
+from .segment import HEADER_BYTES, segment_sequences
+from .snapshot import SnapshotStore
 
 Start = Literal["open", "initialize", "replace", "trial", "moved"]
 """The start mode. `initialize`: the first start of a new cluster's master. `replace`: an empty disk replaces a lost

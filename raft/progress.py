@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from mesos_actor.protocol.ids import Term
-from mesos_actor.protocol.messages.containers import ReportCondition
-from mesos_actor.protocol.messages.raft import SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
-from mesos_actor.raft.clock_offset import APART_US, ClockOffset
-from mesos_actor.raft.log import Journal
+from ..protocol.ids import Term
+from ..protocol.messages.containers import ReportCondition
+from ..protocol.messages.raft import SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
+from .clock_offset import APART_US, ClockOffset
+from .log import Journal
 
 SILENT_S = 5.0
 """A follower that has not answered for this long is reported. A restart takes less."""

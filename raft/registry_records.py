@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.protocol.messages.registry import (
+from ..protocol.access import Access
+from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
+from ..protocol.messages.base import Record
+from ..protocol.messages.registry import (
     RECORD_KINDS,
     AccessRecord,
     AgentRecord,
@@ -27,9 +27,9 @@ from mesos_actor.protocol.messages.registry import (
     key_of,
     name_in_key,
 )
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.raft.accounts import Account, Accounts, size_of
+from ..protocol.messages.values import FrameworkInfo
+from ..protocol.ownership import LOCAL
+from .accounts import Account, Accounts, size_of
 
 VERSION = 4
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer

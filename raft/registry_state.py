@@ -12,14 +12,14 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.protocol import audit
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
-from mesos_actor.protocol.messages.bounds import MAX_OUTCOME_BYTES
-from mesos_actor.protocol.messages.events import EVENT_KINDS, newest_events
-from mesos_actor.protocol.messages.hosts import Maintenance
-from mesos_actor.protocol.messages.jobs import Job
-from mesos_actor.protocol.messages.registry import (
+from ..protocol import audit
+from ..protocol.errors import InvalidInput
+from ..protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
+from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
+from ..protocol.messages.events import EVENT_KINDS, newest_events
+from ..protocol.messages.hosts import Maintenance
+from ..protocol.messages.jobs import Job
+from ..protocol.messages.registry import (
     AccessRecord,
     AdmitAgent,
     AdmitFramework,
@@ -55,14 +55,14 @@ from mesos_actor.protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from mesos_actor.protocol.ownership import LOCAL, TRUSTED
-from mesos_actor.protocol.resources.bundle import shared
-from mesos_actor.protocol.validation.access import changed_table
-from mesos_actor.protocol.validation.hosts import NOT_CORDONED, changed_maintenance, cordon_error
-from mesos_actor.protocol.validation.quotas import update_error
-from mesos_actor.raft import job_rules
-from mesos_actor.raft.command_rules import info_error, ownership_error, size_error
-from mesos_actor.raft.registry_records import RegistryState
+from ..protocol.ownership import LOCAL, TRUSTED
+from ..protocol.resources.bundle import shared
+from ..protocol.validation.access import changed_table
+from ..protocol.validation.hosts import NOT_CORDONED, changed_maintenance, cordon_error
+from ..protocol.validation.quotas import update_error
+from . import job_rules
+from .command_rules import info_error, ownership_error, size_error
+from .registry_records import RegistryState
 
 MAX_REMOVED_FRAMEWORKS = 10_000
 """Records of removed frameworks. At the limit, the principal with the most loses its oldest."""

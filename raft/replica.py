@@ -19,10 +19,10 @@ import random
 import zlib
 from collections.abc import Callable
 
-from mesos_actor.protocol.errors import PeerError, StorageError
-from mesos_actor.protocol.ids import Term
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.raft import (
+from ..protocol.errors import PeerError, StorageError
+from ..protocol.ids import Term
+from ..protocol.messages.base import Message
+from ..protocol.messages.raft import (
     Appended,
     AppendEntries,
     ChunkTaken,
@@ -34,13 +34,13 @@ from mesos_actor.protocol.messages.raft import (
     TakeOver,
     Vote,
 )
-from mesos_actor.raft.leader import Leadership
-from mesos_actor.raft.log import Identity, Journal
-from mesos_actor.raft.membership import Membership
-from mesos_actor.raft.pysyncobj_core import Engine, Timing
-from mesos_actor.raft.segment import REPAIR
-from mesos_actor.raft.snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
-from mesos_actor.raft.state_machine import RegistryStateMachine, Result, decode_image
+from .leader import Leadership
+from .log import Identity, Journal
+from .membership import Membership
+from .pysyncobj_core import Engine, Timing
+from .segment import REPAIR
+from .snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
+from .state_machine import RegistryStateMachine, Result, decode_image
 
 PeerMessage = RequestVote | Vote | AppendEntries | Appended | InstallChunk | ChunkTaken | TakeOver | Hello
 HELLO_S = 0.5

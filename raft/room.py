@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
-from mesos_actor.protocol.messages.raft import DISK_CONDITION, Appended
-from mesos_actor.protocol.messages.registry import NEW_WORK
-from mesos_actor.raft.replica import Replica
+from ..protocol.messages.base import Message
+from ..protocol.messages.containers import DiskSpace, ReportCondition
+from ..protocol.messages.raft import DISK_CONDITION, Appended
+from ..protocol.messages.registry import NEW_WORK
+from .replica import Replica
 
 RETRY_US = 200_000
 STAND_DOWN_US = 1_000_000

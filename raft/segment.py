@@ -23,8 +23,8 @@ from typing import NoReturn
 
 import msgspec
 
-from mesos_actor.protocol.errors import LocalError, StorageError
-from mesos_actor.runtime.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
+from ..protocol.errors import LocalError, StorageError
+from ..runtime.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
 
 Entry = tuple[bytes, int, int]
 """`(command, index, term)`"""

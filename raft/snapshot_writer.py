@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Generator
 
-from mesos_actor.protocol.errors import DiskFull
-from mesos_actor.raft.node_settings import NodeSettings
-from mesos_actor.raft.replica import Replica
-from mesos_actor.raft.snapshot import SnapshotStore
+from ..protocol.errors import DiskFull
+from .node_settings import NodeSettings
+from .replica import Replica
+from .snapshot import SnapshotStore
 
 
 class SnapshotWriter:

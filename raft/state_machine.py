@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.protocol.ids import OperationId, Principal, Term
-from mesos_actor.protocol.messages.registry import (
+from ..protocol.errors import StorageError
+from ..protocol.ids import OperationId, Principal, Term
+from ..protocol.messages.registry import (
     AnyClusterRecord,
     AppendAudit,
     ClusterRecords,
@@ -29,16 +29,16 @@ from mesos_actor.protocol.messages.registry import (
     key_of,
     read_key,
 )
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.raft import registry_state as registry
-from mesos_actor.raft.command_rules import needed_version
-from mesos_actor.raft.registry_records import (
+from ..protocol.ownership import LOCAL
+from . import registry_state as registry
+from .command_rules import needed_version
+from .registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
     VERSION,
     RegistryState,
 )
-from mesos_actor.raft.registry_state import Applied, NotApplied
+from .registry_state import Applied, NotApplied
 
 FORMAT_VERSION = VERSION
 """The newest version of proposals and images that this release knows. A newer one stops the replica."""

@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.actors.actor import (
+from ..actors.actor import (
     ActorLike,
     CancelTimer,
     Context,
@@ -35,11 +35,11 @@ from mesos_actor.actors.actor import (
     Stop,
     WatchLink,
 )
-from mesos_actor.protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
-from mesos_actor.protocol.ids import Address, Node, Principal, local
-from mesos_actor.protocol.messages.base import Message, Record
-from mesos_actor.protocol.messages.http import ActorFailed
-from mesos_actor.runtime.supervisor import GiveUp, Leave, Restart, RestartType, Supervisor
+from ..protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
+from ..protocol.ids import Address, Node, Principal, local
+from ..protocol.messages.base import Message, Record
+from ..protocol.messages.http import ActorFailed
+from .supervisor import GiveUp, Leave, Restart, RestartType, Supervisor
 
 LOCAL = Principal("local")
 """The principal of all senders within one process."""

@@ -13,30 +13,30 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mappi
 from types import TracebackType
 from typing import Any, TypeVar
 
-from mesos_actor.actors.leader_search import LeaderSearch
-from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
-from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
-from mesos_actor.protocol.messages.containers import FileData
-from mesos_actor.protocol.messages.exec_sessions import ExecResult
-from mesos_actor.protocol.messages.history import QueryHistory
-from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
-from mesos_actor.protocol.messages.listings import FileList
-from mesos_actor.protocol.messages.raft import MemberDescription, RegistryPiece
-from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.resources.text import shown
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.runtime.config_values import name_of
-from mesos_actor.runtime.credentials import credentials
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.loop import Runtime
-from mesos_actor.runtime.progress import activity
-from mesos_actor.transport.codec import encode_message
-from mesos_actor.transport.security import Keys
-from mesos_actor.transport.transport import Deliver, LinkLost, Transport
-from mesos_actor.transport.zmq import ZmqTransport
+from ..actors.leader_search import LeaderSearch
+from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
+from ..protocol.ids import Address, Node, OperationId, Principal, node_of
+from ..protocol.messages.base import Message
+from ..protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
+from ..protocol.messages.containers import FileData
+from ..protocol.messages.exec_sessions import ExecResult
+from ..protocol.messages.history import QueryHistory
+from ..protocol.messages.jobs import ReadJob, SubmitJob
+from ..protocol.messages.listings import FileList
+from ..protocol.messages.raft import MemberDescription, RegistryPiece
+from ..protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
+from ..protocol.ports import Outlet
+from ..protocol.resources.text import shown
+from ..protocol.senders import Sender
+from ..transport.codec import encode_message
+from ..transport.security import Keys
+from ..transport.transport import Deliver, LinkLost, Transport
+from ..transport.zmq import ZmqTransport
+from .config_values import name_of
+from .credentials import credentials
+from .logs import Log
+from .loop import Runtime
+from .progress import activity
 
 Row = dict[str, Any]
 T = TypeVar("T")

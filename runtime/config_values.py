@@ -10,10 +10,10 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import Address, Node, address, node_of
-from mesos_actor.protocol.resources.text import shown
-from mesos_actor.protocol.validation.network import parse_subnet
+from ..protocol.errors import ConfigError
+from ..protocol.ids import Address, Node, address, node_of
+from ..protocol.resources.text import shown
+from ..protocol.validation.network import parse_subnet
 
 DEFAULT_MASTER_PORT = 5_050
 """(Mesos: --port of the master.)"""

@@ -6,12 +6,12 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from mesos_actor.protocol.environment import SECRETS
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.validation.network import is_loopback
-from mesos_actor.runtime.config_values import host_and_port, master_addresses, name_of
-from mesos_actor.runtime.logs import Log
-from mesos_actor.transport.security import Keys, choose_keys
+from ..protocol.environment import SECRETS
+from ..protocol.ids import Address
+from ..protocol.validation.network import is_loopback
+from ..transport.security import Keys, choose_keys
+from .config_values import host_and_port, master_addresses, name_of
+from .logs import Log
 
 DEFAULT_MASTERS = "127.0.0.1:5050"
 """This user's one-host cluster."""

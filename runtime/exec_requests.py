@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.exec_sessions import ExecResult, SignalContainer
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.runtime.client import Client, Row, find_task, new_id
+from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from ..protocol.ids import Address
+from ..protocol.messages.base import Message
+from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
+from ..protocol.messages.scheduler import Refused
+from ..protocol.task_state import TERMINAL
+from .client import Client, Row, find_task, new_id
 
 
 async def send_signal(client: Client, task_id: str, framework_id: str, number: int) -> None:

@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.runtime.reserve import remedy
+from ..protocol.errors import LocalError
+from .reserve import remedy
 
 MAX_NAME_CHARS = 100
 LOCK_NAME = "lock"

@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
-from mesos_actor.runtime.checksummed import HEAD_BYTES, Unusable, seal, unseal
+from .checksummed import HEAD_BYTES, Unusable, seal, unseal
 
 _MAGIC = b"mactmrk\n"
 _VERSION = 1

@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-from mesos_actor.protocol.errors import Unavailable
+from ..protocol.errors import Unavailable
 
 START_LIMIT_S = 60.0
 """The timeout for a process to become ready, on a busy machine."""

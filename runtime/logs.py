@@ -17,7 +17,7 @@ from typing import Any, Literal, TextIO, get_args
 
 import msgspec
 
-from mesos_actor.protocol.errors import ConfigError
+from ..protocol.errors import ConfigError
 
 Level = Literal["debug", "info", "warning", "error"]
 

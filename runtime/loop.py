@@ -15,17 +15,17 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Any
 
-from mesos_actor.protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
-from mesos_actor.protocol.ids import Address, Node, local
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.ports import Port
-from mesos_actor.runtime.commits import CommittingLoop
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.loop_signals import loop_signals
-from mesos_actor.runtime.store import Store
-from mesos_actor.runtime.supervisor import Supervisor
-from mesos_actor.runtime.turns import PortCell, RuntimeSettings
-from mesos_actor.transport.transport import Deliver, LinkLost, Regulated, Transport
+from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
+from ..protocol.ids import Address, Node, local
+from ..protocol.messages.base import Message
+from ..protocol.ports import Port
+from ..transport.transport import Deliver, LinkLost, Regulated, Transport
+from .commits import CommittingLoop
+from .logs import Log
+from .loop_signals import loop_signals
+from .store import Store
+from .supervisor import Supervisor
+from .turns import PortCell, RuntimeSettings
 
 __all__ = ["Runtime", "RuntimeSettings", "TransportFactory"]
 

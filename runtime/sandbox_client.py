@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import TypeVar
 
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.containers import FileData, ReadFile
-from mesos_actor.protocol.messages.listings import DirectoryEntry, FileList, ListFiles
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.runtime.client import Client, Row, find_task, new_id
+from ..protocol.backoff import Backoff
+from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from ..protocol.ids import FrameworkId
+from ..protocol.messages.containers import FileData, ReadFile
+from ..protocol.messages.listings import DirectoryEntry, FileList, ListFiles
+from ..protocol.messages.scheduler import Refused
+from ..protocol.task_state import TERMINAL
+from .client import Client, Row, find_task, new_id
 
 CHUNK_BYTES = 256 * 1024
 FOLLOW_LEAST_S, FOLLOW_MOST_S = 0.05, 1.0

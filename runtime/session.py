@@ -19,22 +19,22 @@ from typing import Generic, TypeVar
 
 import zmq
 
-from mesos_actor.actors.callbacks import CallbackActor, Callbacks, StopRequest
-from mesos_actor.actors.executor import Executor, ExecutorActor
-from mesos_actor.actors.framework import Framework
-from mesos_actor.actors.framework_parts.driver import FrameworkActor
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import ConfigError, InternalError, LocalError, Unavailable
-from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId
-from mesos_actor.protocol.messages.scheduler import Posted
-from mesos_actor.runtime.credentials import Masters, credentials
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.loop import Runtime, RuntimeSettings, TransportFactory
-from mesos_actor.runtime.loop_signals import loop_signals
-from mesos_actor.runtime.store import MemoryStore, SqliteStore
-from mesos_actor.transport.security import Keys
-from mesos_actor.transport.transport import Deliver, LinkLost, Transport
-from mesos_actor.transport.zmq import ZmqTransport
+from ..actors.callbacks import CallbackActor, Callbacks, StopRequest
+from ..actors.executor import Executor, ExecutorActor
+from ..actors.framework import Framework
+from ..actors.framework_parts.driver import FrameworkActor
+from ..protocol import environment
+from ..protocol.errors import ConfigError, InternalError, LocalError, Unavailable
+from ..protocol.ids import Address, ContainerId, ExecutorId, FrameworkId
+from ..protocol.messages.scheduler import Posted
+from ..transport.security import Keys
+from ..transport.transport import Deliver, LinkLost, Transport
+from ..transport.zmq import ZmqTransport
+from .credentials import Masters, credentials
+from .logs import Log
+from .loop import Runtime, RuntimeSettings, TransportFactory
+from .loop_signals import loop_signals
+from .store import MemoryStore, SqliteStore
 
 SLOW_CALLBACK_S = 0.1
 """A slower callback is logged, because it blocks everything else in the process."""

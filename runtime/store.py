@@ -19,11 +19,11 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol
 
-from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.runtime.reserve import REFUSED, is_full, is_read_only, remedy
-from mesos_actor.runtime.store_seals import REPAIR, MarkFile, Seals, begin, connect_to_read, look_through
-from mesos_actor.transport.codec import decode_record, encode_record
+from ..protocol.errors import DiskFull, LocalError, StorageError
+from ..protocol.messages.base import Record
+from ..transport.codec import decode_record, encode_record
+from .reserve import REFUSED, is_full, is_read_only, remedy
+from .store_seals import REPAIR, MarkFile, Seals, begin, connect_to_read, look_through
 
 Write = tuple[str, str, Record | None]
 """`(actor, key, record)`: store the record under this actor's key; None deletes the key."""

@@ -16,8 +16,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.runtime.high_water import MARK_BYTES, decode_mark, encode_mark
+from ..protocol.errors import StorageError
+from .high_water import MARK_BYTES, decode_mark, encode_mark
 
 SCHEMA_VERSION = 2
 SEALED_SINCE = 2

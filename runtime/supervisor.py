@@ -13,7 +13,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from mesos_actor.protocol.errors import ConfigError
+from ..protocol.errors import ConfigError
 
 Strategy = Literal["one_for_one", "one_for_all", "rest_for_one"]
 """Actors to restart. `one_for_one`: the failed one. `one_for_all`: all. `rest_for_one`: it and those started later."""

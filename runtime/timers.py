@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
 
-from mesos_actor.runtime.actor_system import Cell
+from .actor_system import Cell
 
 MIN_SWEEP = 1_024
 """A heap with fewer entries is not swept."""

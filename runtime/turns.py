@@ -16,19 +16,19 @@ from typing import Any, TypeVarTuple
 
 import msgspec
 
-from mesos_actor.actors.actor import Send
-from mesos_actor.protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
-from mesos_actor.protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.ports import LinkListener, Port, Urgent
-from mesos_actor.runtime.actor_system import LOCAL, ActorSystem, Cell
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.supervisor import Supervisor
-from mesos_actor.runtime.timers import Timers
-from mesos_actor.transport.clock import work_ns
-from mesos_actor.transport.transport import Meter, Regulated, Transport
+from ..actors.actor import Send
+from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
+from ..protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
+from ..protocol.messages.base import Message
+from ..protocol.messages.scheduler import Refused
+from ..protocol.ownership import TRUSTED
+from ..protocol.ports import LinkListener, Port, Urgent
+from ..transport.clock import work_ns
+from ..transport.transport import Meter, Regulated, Transport
+from .actor_system import LOCAL, ActorSystem, Cell
+from .logs import Log
+from .supervisor import Supervisor
+from .timers import Timers
 
 Arguments = TypeVarTuple("Arguments")
 

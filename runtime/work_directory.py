@@ -10,13 +10,13 @@ import shutil
 import stat
 from pathlib import Path
 
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.location import copied
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.messages.operations import ResourcesRecord
-from mesos_actor.protocol.messages.records import AgentIdentityRecord
-from mesos_actor.runtime.store import is_unused
+from ..protocol.errors import ConfigError
+from ..protocol.location import copied
+from ..protocol.messages.base import Record
+from ..protocol.messages.location import Location
+from ..protocol.messages.operations import ResourcesRecord
+from ..protocol.messages.records import AgentIdentityRecord
+from .store import is_unused
 
 STORE_FILE = "state.sqlite3"
 REGISTRY_DIRECTORY = "registry"

@@ -5,47 +5,47 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.allocator.interface import Allocator
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.raft.node_settings import NodeSettings
-from mesos_actor.simulation import recording
-from mesos_actor.simulation.checks.access import ACCESS
-from mesos_actor.simulation.checks.accounting import UsageIsCountedOnce
-from mesos_actor.simulation.checks.agent_api import AGENT_API
-from mesos_actor.simulation.checks.base import STANDARD, ClusterInvariant, Watch
-from mesos_actor.simulation.checks.batches import BATCHES
-from mesos_actor.simulation.checks.commands import COMMANDS
-from mesos_actor.simulation.checks.endpoints import SignalledAfterTheDelay
-from mesos_actor.simulation.checks.health import HealthFollowsProbes
-from mesos_actor.simulation.checks.history import HISTORY
-from mesos_actor.simulation.checks.hosts import CordonsAreRespected
-from mesos_actor.simulation.checks.intruder import INTRUSION, SandboxesArePrivate
-from mesos_actor.simulation.checks.jobs import JOBS
-from mesos_actor.simulation.checks.lending import LENDING
-from mesos_actor.simulation.checks.machines import MACHINES
-from mesos_actor.simulation.checks.orders import ORDERS
-from mesos_actor.simulation.checks.placement import CopiesKeepTheirDistance
-from mesos_actor.simulation.checks.quarantine import QuarantineNeedsEvidence
-from mesos_actor.simulation.checks.registry import REGISTRY
-from mesos_actor.simulation.checks.services import SERVICES
-from mesos_actor.simulation.checks.sharing import SHARING
-from mesos_actor.simulation.checks.starvation import STARVATION
-from mesos_actor.simulation.checks.task_groups import GroupsShareTheirFate
-from mesos_actor.simulation.checks.task_queues import QueuedTasksTakeTurns
-from mesos_actor.simulation.checks.tasks import TASKS
-from mesos_actor.simulation.checks.team_disks import RequestedDiskIsFree
-from mesos_actor.simulation.checks.team_memory import ExecutorsShrinkFirst
-from mesos_actor.simulation.checks.team_shares import TEAM_SHARES
-from mesos_actor.simulation.checks.user_actors import ActorInvariants
-from mesos_actor.simulation.checks.volumes import VOLUMES
-from mesos_actor.simulation.cluster.agents import Runs
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.containers import run_of
-from mesos_actor.simulation.world.kernel import WorldSettings
-from mesos_actor.simulation.world.plan import Plan
-from mesos_actor.simulation.world.world import World
+from ..actors.allocator.drf_allocator import DrfAllocator
+from ..actors.allocator.interface import Allocator
+from ..actors.settings import MasterSettings
+from ..protocol.resources.bundle import Resources
+from ..raft.node_settings import NodeSettings
+from . import recording
+from .checks.access import ACCESS
+from .checks.accounting import UsageIsCountedOnce
+from .checks.agent_api import AGENT_API
+from .checks.base import STANDARD, ClusterInvariant, Watch
+from .checks.batches import BATCHES
+from .checks.commands import COMMANDS
+from .checks.endpoints import SignalledAfterTheDelay
+from .checks.health import HealthFollowsProbes
+from .checks.history import HISTORY
+from .checks.hosts import CordonsAreRespected
+from .checks.intruder import INTRUSION, SandboxesArePrivate
+from .checks.jobs import JOBS
+from .checks.lending import LENDING
+from .checks.machines import MACHINES
+from .checks.orders import ORDERS
+from .checks.placement import CopiesKeepTheirDistance
+from .checks.quarantine import QuarantineNeedsEvidence
+from .checks.registry import REGISTRY
+from .checks.services import SERVICES
+from .checks.sharing import SHARING
+from .checks.starvation import STARVATION
+from .checks.task_groups import GroupsShareTheirFate
+from .checks.task_queues import QueuedTasksTakeTurns
+from .checks.tasks import TASKS
+from .checks.team_disks import RequestedDiskIsFree
+from .checks.team_memory import ExecutorsShrinkFirst
+from .checks.team_shares import TEAM_SHARES
+from .checks.user_actors import ActorInvariants
+from .checks.volumes import VOLUMES
+from .cluster.agents import Runs
+from .cluster.cluster import SimCluster
+from .world.containers import run_of
+from .world.kernel import WorldSettings
+from .world.plan import Plan
+from .world.world import World
 
 ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""

@@ -9,10 +9,10 @@ from collections import deque
 
 import msgspec
 
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.workload import AnyStep
-from mesos_actor.simulation.world.faults import AnyFault
-from mesos_actor.simulation.world.plan import Plan
+from .cluster.cluster import SimCluster
+from .cluster.workload import AnyStep
+from .world.faults import AnyFault
+from .world.plan import Plan
 
 MAX_KEPT = 4
 """Number of a test's latest clusters that are kept for inspection after a failure."""

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.transport.descriptors import reserved
+from .descriptors import reserved
 
 LOOK_S = 0.1
 """How often the size of the process is read, while it has untrusted connections."""

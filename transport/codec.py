@@ -25,11 +25,11 @@ from typing import TYPE_CHECKING, Generic, TypeVar, Union
 import msgpack
 import msgspec
 
-from mesos_actor.protocol.errors import LocalError, PeerError, StorageError
-from mesos_actor.protocol.ids import Node
-from mesos_actor.protocol.messages import MESSAGES, RECORDS
-from mesos_actor.protocol.messages.base import Message, Record
-from mesos_actor.protocol.messages.scheduler import Refused
+from ..protocol.errors import LocalError, PeerError, StorageError
+from ..protocol.ids import Node
+from ..protocol.messages import MESSAGES, RECORDS
+from ..protocol.messages.base import Message, Record
+from ..protocol.messages.scheduler import Refused
 
 PROTOCOL_VERSION = 1
 """The version of the frame layout. Changes to message fields do not affect it (protocol/messages/base.py)."""

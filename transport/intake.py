@@ -15,10 +15,10 @@ from itertools import islice
 
 import msgspec
 
-from mesos_actor.protocol.ids import Node, Principal
-from mesos_actor.protocol.ownership import AGENT_PRINCIPAL
-from mesos_actor.transport.codec import Envelope
-from mesos_actor.transport.security import ANONYMOUS, CLUSTER
+from ..protocol.ids import Node, Principal
+from ..protocol.ownership import AGENT_PRINCIPAL
+from .codec import Envelope
+from .security import ANONYMOUS, CLUSTER
 
 MESSAGE_COST_BYTES = 96
 """The approximate memory overhead of a queued, undecoded message."""

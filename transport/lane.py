@@ -18,11 +18,11 @@ from collections.abc import Callable, Sequence
 import zmq
 from zmq.utils import z85
 
-from mesos_actor.protocol import environment
-from mesos_actor.transport.buffer_guard import FRAMING_BYTES
-from mesos_actor.transport.descriptors import reserved
-from mesos_actor.transport.zap import ZAP_ADDRESS
-from mesos_actor.transport.zmq_sockets import MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
+from ..protocol import environment
+from .buffer_guard import FRAMING_BYTES
+from .descriptors import reserved
+from .zap import ZAP_ADDRESS
+from .zmq_sockets import MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
 
 PART_BYTES = 32 << 10
 """A longer frame is sent in parts of this size. A peer that begins a longer part is disconnected."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
-from mesos_actor.protocol.ids import Address, Node, Principal
-from mesos_actor.protocol.messages.base import Message
+from ..protocol.ids import Address, Node, Principal
+from ..protocol.messages.base import Message
 
 Deliver = Callable[[str, Address, Principal, str, Message], None]
 """`(actor, sender, principal, cause, message)`: a decoded message for the mailbox `actor` of this process."""

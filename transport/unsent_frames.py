@@ -10,7 +10,7 @@ from collections import deque
 
 import zmq
 
-from mesos_actor.transport.zmq_links import Link
+from .zmq_links import Link
 
 MIN_TRACKED_BYTES = 16 << 10
 """One frame is tracked for this many bytes: tracking each short frame would cost more than sending it."""

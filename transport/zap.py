@@ -15,10 +15,10 @@ from pathlib import Path
 import zmq
 from zmq.utils import z85
 
-from mesos_actor.protocol.errors import SecurityError
-from mesos_actor.protocol.ids import ContainerId, Principal
-from mesos_actor.transport.key_ring import KeyRing
-from mesos_actor.transport.security import AGENT_SUFFIX, CLUSTER, Keys, executor_keys, read_authorized
+from ..protocol.errors import SecurityError
+from ..protocol.ids import ContainerId, Principal
+from .key_ring import KeyRing
+from .security import AGENT_SUFFIX, CLUSTER, Keys, executor_keys, read_authorized
 
 MAX_UNKNOWN_KEYS = 1_000
 """Each refused key is logged once. Beyond this many keys, refusals are only counted."""

@@ -19,23 +19,23 @@ from collections.abc import Callable
 
 import zmq
 
-from mesos_actor.protocol.errors import ConfigError, SecurityError
-from mesos_actor.protocol.ids import ContainerId, Node, Principal
-from mesos_actor.transport import descriptors
-from mesos_actor.transport.buffer_guard import Growth
-from mesos_actor.transport.clock import Clock, SystemClock
-from mesos_actor.transport.codec import Batch
-from mesos_actor.transport.handshakes import Handshakes
-from mesos_actor.transport.intake import Intake
-from mesos_actor.transport.security import Keys
-from mesos_actor.transport.settings import LISTENER_INTERVALS, TransportSettings
-from mesos_actor.transport.stalls import Stalls
-from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.zap import Authenticator, Report
-from mesos_actor.transport.zmq_links import Connection, Connections, empty_frame, is_dialable
-from mesos_actor.transport.zmq_receiving import ReceivingHalf
-from mesos_actor.transport.zmq_sending import REVOKED
-from mesos_actor.transport.zmq_sockets import Listener, peer_address
+from ..protocol.errors import ConfigError, SecurityError
+from ..protocol.ids import ContainerId, Node, Principal
+from . import descriptors
+from .buffer_guard import Growth
+from .clock import Clock, SystemClock
+from .codec import Batch
+from .handshakes import Handshakes
+from .intake import Intake
+from .security import Keys
+from .settings import LISTENER_INTERVALS, TransportSettings
+from .stalls import Stalls
+from .transport import Deliver, LinkLost
+from .zap import Authenticator, Report
+from .zmq_links import Connection, Connections, empty_frame, is_dialable
+from .zmq_receiving import ReceivingHalf
+from .zmq_sending import REVOKED
+from .zmq_sockets import Listener, peer_address
 
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
 _REKEY_RETRY_S = 1.0

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from mesos_actor.transport import buffer_guard
-from mesos_actor.transport.buffer_guard import Buffered, Growth, to_close
-from mesos_actor.transport.handshakes import Handshakes
-from mesos_actor.transport.zmq_intake import IntakePart
-from mesos_actor.transport.zmq_sending import SENDS_TOO_MUCH
-from mesos_actor.transport.zmq_sockets import received_bytes
+from . import buffer_guard
+from .buffer_guard import Buffered, Growth, to_close
+from .handshakes import Handshakes
+from .zmq_intake import IntakePart
+from .zmq_sending import SENDS_TOO_MUCH
+from .zmq_sockets import received_bytes
 
 
 class BufferPart(IntakePart):

@@ -14,12 +14,12 @@ from contextlib import contextmanager
 
 import msgspec
 
-from mesos_actor.protocol.errors import PeerError
-from mesos_actor.protocol.ids import Address, Node, Principal, address
-from mesos_actor.protocol.messages.access import PauseTeam
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.transport.clock import work_ns
-from mesos_actor.transport.codec import (
+from ..protocol.errors import PeerError
+from ..protocol.ids import Address, Node, Principal, address
+from ..protocol.messages.access import PauseTeam
+from ..protocol.messages.base import Message
+from .clock import work_ns
+from .codec import (
     SHORT_FRAME_BYTES,
     Bulk,
     Envelope,
@@ -29,14 +29,14 @@ from mesos_actor.transport.codec import (
     read_envelope,
     refuse_envelope,
 )
-from mesos_actor.transport.density import DENSE_VALUES, MAX_TEAM_VALUES, count_values
-from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_trusted
-from mesos_actor.transport.security import ANONYMOUS, CLUSTER
-from mesos_actor.transport.stalls import ALONE_US, Stalls
-from mesos_actor.transport.transport import Teams
-from mesos_actor.transport.zmq_links import Connection, Link
-from mesos_actor.transport.zmq_sending import SENDS_TOO_MUCH, SendingHalf
-from mesos_actor.transport.zmq_sockets import Dialled
+from .density import DENSE_VALUES, MAX_TEAM_VALUES, count_values
+from .intake import PORTION, Account, Intake, Parcel, is_trusted
+from .security import ANONYMOUS, CLUSTER
+from .stalls import ALONE_US, Stalls
+from .transport import Teams
+from .zmq_links import Connection, Link
+from .zmq_sending import SENDS_TOO_MUCH, SendingHalf
+from .zmq_sockets import Dialled
 
 REFILL_BELOW = 64
 """The intake delivers only while the inbox is shorter than this, so new messages are handled soon."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections import Counter, deque
 
-from mesos_actor.protocol.ids import Node, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.transport.codec import Batch
-from mesos_actor.transport.intake import is_trusted, room_for
-from mesos_actor.transport.link import Incoming, Outgoing
-from mesos_actor.transport.settings import TransportSettings
-from mesos_actor.transport.zmq_sockets import Dialled
+from ..protocol.ids import Node, Principal
+from ..protocol.messages.base import Message
+from .codec import Batch
+from .intake import is_trusted, room_for
+from .link import Incoming, Outgoing
+from .settings import TransportSettings
+from .zmq_sockets import Dialled
 
 _TCP = re.compile(r"tcp://(?:\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):([0-9]{1,5})")
 _PEER = re.compile(r"peer:[0-9a-f]{1,64}")

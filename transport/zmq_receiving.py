@@ -6,10 +6,10 @@ from functools import partial
 
 import zmq
 
-from mesos_actor.protocol.errors import PeerError
-from mesos_actor.protocol.ids import Address, Node, Principal
-from mesos_actor.transport.buffer_guard import FRAMING_BYTES
-from mesos_actor.transport.codec import (
+from ..protocol.errors import PeerError
+from ..protocol.ids import Address, Node, Principal
+from .buffer_guard import FRAMING_BYTES
+from .codec import (
     SHORT_FRAME_BYTES,
     Batch,
     Bulk,
@@ -20,15 +20,15 @@ from mesos_actor.transport.codec import (
     open_frame,
     read_frame,
 )
-from mesos_actor.transport.intake import is_trusted
-from mesos_actor.transport.key_ring import agent_at
-from mesos_actor.transport.link import FrameVerdict
-from mesos_actor.transport.security import ANONYMOUS, CLUSTER
-from mesos_actor.transport.zap import read_user_id
-from mesos_actor.transport.zmq_buffers import BufferPart
-from mesos_actor.transport.zmq_links import Connection, Link, is_dialable, is_node
-from mesos_actor.transport.zmq_sending import FRAME_TOO_FULL, FULL, REVOKED, TOO_MANY
-from mesos_actor.transport.zmq_sockets import NO_WAIT, Dialled, is_readable
+from .intake import is_trusted
+from .key_ring import agent_at
+from .link import FrameVerdict
+from .security import ANONYMOUS, CLUSTER
+from .zap import read_user_id
+from .zmq_buffers import BufferPart
+from .zmq_links import Connection, Link, is_dialable, is_node
+from .zmq_sending import FRAME_TOO_FULL, FULL, REVOKED, TOO_MANY
+from .zmq_sockets import NO_WAIT, Dialled, is_readable
 
 _CLOSING_MAX_US = 1_000_000
 """An ended connection is removed after this time, even if some of its frames are unread."""

@@ -13,20 +13,20 @@ from collections.abc import Mapping
 
 import zmq
 
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import Address, Node, Principal, address
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.ownership import AGENT_PRINCIPAL
-from mesos_actor.transport.clock import Clock
-from mesos_actor.transport.key_ring import Handshake, KeyRing, agent_at
-from mesos_actor.transport.link import EpochMint
-from mesos_actor.transport.security import Keys
-from mesos_actor.transport.settings import TransportSettings
-from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.unsent_frames import MIN_TRACKED_BYTES, UnsentFrames
-from mesos_actor.transport.zap import Authenticator, Report
-from mesos_actor.transport.zmq_links import Connection, Connections, Link, empty_frame, is_dialable, is_node
-from mesos_actor.transport.zmq_sockets import MORE, NO_WAIT, Context, Dialled, Listener, is_readable
+from ..protocol.errors import LocalError
+from ..protocol.ids import Address, Node, Principal, address
+from ..protocol.messages.base import Message
+from ..protocol.ownership import AGENT_PRINCIPAL
+from .clock import Clock
+from .key_ring import Handshake, KeyRing, agent_at
+from .link import EpochMint
+from .security import Keys
+from .settings import TransportSettings
+from .transport import Deliver, LinkLost
+from .unsent_frames import MIN_TRACKED_BYTES, UnsentFrames
+from .zap import Authenticator, Report
+from .zmq_links import Connection, Connections, Link, empty_frame, is_dialable, is_node
+from .zmq_sockets import MORE, NO_WAIT, Context, Dialled, Listener, is_readable
 
 _log = logging.getLogger("mesos_actor.transport")
 

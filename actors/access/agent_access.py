@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.access import AccessTable
-from mesos_actor.protocol.messages.agents import UpdateAccess
-from mesos_actor.protocol.messages.registry import AccessRecord
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.ranges import Ranges, canonical
-from mesos_actor.protocol.senders import Sender
+from ...protocol.access import Access
+from ...protocol.ids import Address
+from ...protocol.messages.access import AccessTable
+from ...protocol.messages.agents import UpdateAccess
+from ...protocol.messages.registry import AccessRecord
+from ...protocol.messages.values import Task
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.ranges import Ranges, canonical
+from ...protocol.senders import Sender
+from ..actor import Context, handles
+from ..settings import AgentSettings
 
 ACCESS_KEY = "access"
 MIN_DEFAULT_DISK_MIB = 100

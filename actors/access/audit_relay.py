@@ -6,11 +6,11 @@ from collections import deque
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.auditor import Auditor
-from mesos_actor.actors.actor import Context
-from mesos_actor.protocol.ids import Address, Node
-from mesos_actor.protocol.messages.access import OrderServed
-from mesos_actor.protocol.ownership import LOCAL
+from ...protocol.ids import Address, Node
+from ...protocol.messages.access import OrderServed
+from ...protocol.ownership import LOCAL
+from ..actor import Context
+from .auditor import Auditor
 
 MAX_HELD = 100
 """Orders that wait for a leader; the oldest is dropped."""

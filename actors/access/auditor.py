@@ -13,22 +13,22 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
-from mesos_actor.actors.master_parts.proposals import Operation, Request
-from mesos_actor.actors.master_parts.registry_client import RegistryClient
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.access import NOTHING
-from mesos_actor.protocol.audit import OK, ROUTINE_VERBS, shortened
-from mesos_actor.protocol.ids import Address, OperationId
-from mesos_actor.protocol.messages.access import AuditLine, ContainersEntered, OrderServed
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.registry import AppendAudit, AuditRecord, Committed, ProposalRefused
-from mesos_actor.protocol.messages.scheduler import OperationResult, Refused, Subscribed
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.senders import Sender
+from ...protocol.access import NOTHING
+from ...protocol.audit import OK, ROUTINE_VERBS, shortened
+from ...protocol.ids import Address, OperationId
+from ...protocol.messages.access import AuditLine, ContainersEntered, OrderServed
+from ...protocol.messages.base import Message
+from ...protocol.messages.registry import AppendAudit, AuditRecord, Committed, ProposalRefused
+from ...protocol.messages.scheduler import OperationResult, Refused, Subscribed
+from ...protocol.ownership import TRUSTED
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import after_commit, after_refusal, recovers, timer
+from ..master_parts.proposals import Operation, Request
+from ..master_parts.registry_client import RegistryClient
+from ..master_parts.tables.entries import AgentEntry
+from ..master_parts.tables.term_tables import TermTables
+from ..settings import MasterSettings
 
 MAX_OPEN = 10_000
 """Orders whose answer is awaited. The oldest is given up, and its line keeps no answer."""

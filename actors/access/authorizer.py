@@ -6,23 +6,23 @@ from collections.abc import Callable
 
 import msgspec
 
-from mesos_actor.actors.access.auditor import Auditor
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import after_commit, recovers
-from mesos_actor.actors.master_parts.proposals import Operation
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.audit import MAX_ITEMS, order_text
-from mesos_actor.protocol.ids import Address, node_of
-from mesos_actor.protocol.messages.access import ChangeAccess
-from mesos_actor.protocol.messages.agents import RegisterAgent, RegistrationPart
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Instruct, OnBehalf
-from mesos_actor.protocol.messages.jobs import SubmitJob
-from mesos_actor.protocol.messages.registry import AccessRecord, Committed, SetAccess
-from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
-from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
-from mesos_actor.protocol.senders import Sender
+from ...protocol.audit import MAX_ITEMS, order_text
+from ...protocol.ids import Address, node_of
+from ...protocol.messages.access import ChangeAccess
+from ...protocol.messages.agents import RegisterAgent, RegistrationPart
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import Instruct, OnBehalf
+from ...protocol.messages.jobs import SubmitJob
+from ...protocol.messages.registry import AccessRecord, Committed, SetAccess
+from ...protocol.messages.scheduler import Subscribe, Teardown
+from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
+from ...protocol.senders import Sender
+from ..actor import Context, handles
+from ..composition import after_commit, recovers
+from ..master_parts.proposals import Operation
+from ..master_parts.registry_client import RegistryClient, request_of
+from ..master_parts.tables.term_tables import TermTables
+from .auditor import Auditor
 
 MAX_PUSHED_BYTES = 16 << 20
 """A changed table goes at once to as many agents as fit in this size. The others get it with their next launch or

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.mirror_view import restricted_agent
-from mesos_actor.actors.access.visibility import Viewer
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import AgentId, FrameworkId
-from mesos_actor.protocol.messages.access import AccessRule, AccessTable
-from mesos_actor.protocol.messages.watching import Changes, UsageRow
-from mesos_actor.protocol.resources.bundle import Resources
+from ...protocol.access import Access
+from ...protocol.ids import AgentId, FrameworkId
+from ...protocol.messages.access import AccessRule, AccessTable
+from ...protocol.messages.watching import AgentRow, Changes, UsageRow
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.operations import redacted
+from ..master_parts.tables.cluster_state import ClusterState
+from .visibility import Viewer
 
 
 def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: set[FrameworkId]) -> Changes:
@@ -45,6 +47,15 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: s
         no_executors=tuple(key for key in changes.no_executors if key[1] in shown),
         usage=tuple(_usage(cluster, agent_id) for agent_id in sorted(hosts)),
     )
+
+
+def restricted_agent(access: Access, row: AgentRow, principal: str) -> AgentRow:
+    """Return `row` without the volumes and labels of roles that the principal may not see, and others' operations."""
+    if row.resource_state is None:
+        return row
+    total = redacted(row.total, partial(access.may_see_role, principal))
+    own = tuple(one for one in row.resource_state.finished if one.principal == principal)
+    return replace(row, resource_state=replace(row.resource_state, total=total, finished=own))
 
 
 def _own_table(access: Access, principal: str) -> AccessTable:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from mesos_actor.protocol.access import qualified_name
-from mesos_actor.protocol.ids import FrameworkId, dns_name
-from mesos_actor.protocol.messages.values import FrameworkInfo
+from ...protocol.access import qualified_name
+from ...protocol.ids import FrameworkId, dns_name
+from ...protocol.messages.values import FrameworkInfo
 
 Key = tuple[str, str]
 

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
-from mesos_actor.actors.master_parts.proposals import Operation
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import Address, role_error
-from mesos_actor.protocol.messages.registry import Committed, ProposalRefused, SecretRecord, SetSecret
-from mesos_actor.protocol.messages.secrets import PutSecret, RemoveSecret
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation.secrets import secrets_error
+from ...protocol.ids import Address, role_error
+from ...protocol.messages.registry import Committed, ProposalRefused, SecretRecord, SetSecret
+from ...protocol.messages.secrets import PutSecret, RemoveSecret
+from ...protocol.senders import Sender
+from ...protocol.validation.secrets import secrets_error
+from ..actor import SECOND_US, Context, handles
+from ..composition import after_commit, after_refusal, recovers, timer
+from ..master_parts.proposals import Operation
+from ..master_parts.registry_client import RegistryClient, request_of
+from ..master_parts.tables.term_tables import TermTables
 
 MAX_PENDING = 32
 """Writes of one principal that wait for the registry. Each holds a value."""

@@ -11,12 +11,12 @@ from functools import cached_property
 from operator import attrgetter
 from typing import Any
 
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.protocol.access import DEFAULT_ROLE
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
-from mesos_actor.protocol.messages.registry import FrameworkRecord
+from ...protocol.access import DEFAULT_ROLE
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
+from ...protocol.messages.registry import FrameworkRecord
+from ..master_parts.tables.cluster_state import ClusterState
+from ..master_parts.tables.entries import FrameworkEntry
 
 Row = dict[str, Any]
 

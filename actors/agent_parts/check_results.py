@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.messages.check_values import GENERAL, HEALTH, Check, CheckState, CheckStatus
-from mesos_actor.protocol.messages.checks import ProbeResult
-from mesos_actor.protocol.messages.values import Status, Task
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from ...protocol.messages.check_values import GENERAL, HEALTH, Check, CheckState, CheckStatus
+from ...protocol.messages.checks import ProbeResult
+from ...protocol.messages.values import Status, Task
+from ...protocol.task_state import TERMINAL, TaskState
 
 
 def after_probe(state: CheckState, check: Check, result: ProbeResult, running_ms: int) -> tuple[CheckState, str]:

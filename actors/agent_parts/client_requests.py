@@ -10,13 +10,9 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
-from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local
-from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local
+from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
+from ...protocol.messages.containers import (
     STDIN,
     ContainerUsage,
     FileData,
@@ -25,11 +21,15 @@ from mesos_actor.protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from mesos_actor.protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
+from ...protocol.messages.scheduler import Refused
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
+from ...protocol.senders import Sender
+from ..actor import Context, handles
+from ..settings import AgentSettings
+from .launches import CONTAINERIZER
+from .workload import TaskRun, Workload
 
 SANDBOX = local("sandbox")
 MAX_WAITING = 1_000

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.agent_access import with_team_defaults
-from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import Node, node_of
-from mesos_actor.protocol.messages.containers import LaunchContainer, UpdateContainer
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.entry import Resource
-from mesos_actor.protocol.resources.ranges import Ranges, canonical, subtract
+from ...protocol.ids import Node, node_of
+from ...protocol.messages.containers import LaunchContainer, UpdateContainer
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.entry import Resource
+from ...protocol.resources.ranges import Ranges, canonical, subtract
+from ..access.agent_access import with_team_defaults
+from ..settings import AgentSettings
+from .workload import Executor, TaskRun, Workload
 
 
 def size_of(owner: TaskRun | Executor, workload: Workload, settings: AgentSettings, node: Node) -> UpdateContainer:

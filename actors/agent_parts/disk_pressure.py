@@ -12,13 +12,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.agent_parts.client_requests import SANDBOX
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
-from mesos_actor.actors.agent_parts.workload import Executor, Workload
-from mesos_actor.actors.conditions import Conditions
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, local
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.ids import Address, ContainerId, FrameworkId, local
+from ...protocol.messages.containers import (
     CollectGarbage,
     DiskSpace,
     GarbageCollected,
@@ -28,7 +23,12 @@ from mesos_actor.protocol.messages.containers import (
     SandboxSize,
     SandboxSizes,
 )
-from mesos_actor.protocol.senders import Sender
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..conditions import Conditions
+from .client_requests import SANDBOX
+from .launches import CONTAINERIZER
+from .workload import Executor, Workload
 
 DISK = local("disk")
 CONDITION = "disk-full"

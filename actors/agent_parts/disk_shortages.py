@@ -14,14 +14,9 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.agent_parts.client_requests import SANDBOX
-from mesos_actor.actors.agent_parts.disk_pressure import DISK, MAX_LATE_US, MEASURE_AGAIN_US, DiskPressure, excess_of
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
-from mesos_actor.actors.agent_parts.workload import Workload
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.access import Access
+from ...protocol.ids import Address, ContainerId, FrameworkId
+from ...protocol.messages.containers import (
     DiskShortage,
     GarbageCollected,
     KillContainer,
@@ -30,8 +25,13 @@ from mesos_actor.protocol.messages.containers import (
     SandboxSizes,
     TolerateShortage,
 )
-from mesos_actor.protocol.messages.values import DiskRoom
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.values import DiskRoom
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from .client_requests import SANDBOX
+from .disk_pressure import DISK, MAX_LATE_US, MEASURE_AGAIN_US, DiskPressure, excess_of
+from .launches import CONTAINERIZER
+from .workload import Workload
 
 MAX_END_US = 5 * SECOND_US
 """How long the next step waits for the end of terminated containers."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.messages.values import Task
+from ...protocol.ids import Principal
+from ...protocol.messages.values import Task
 
 
 def volume_refusal(task: Task, principal: Principal, grants: Collection[str]) -> str | None:

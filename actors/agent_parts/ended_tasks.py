@@ -11,11 +11,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
-from mesos_actor.protocol.fair_bounds import evicted
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.protocol.messages.records import StreamRecord, TaskRecord
-from mesos_actor.protocol.messages.values import TaskReport
+from ...protocol.fair_bounds import evicted
+from ...protocol.ids import ContainerId
+from ...protocol.messages.base import Record
+from ...protocol.messages.records import StreamRecord, TaskRecord
+from ...protocol.messages.values import TaskReport
 
 PORTION_TASKS = 100
 PORTION_BYTES = 256 * 1024

@@ -11,20 +11,14 @@ from collections.abc import Callable
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.exec_audit import ExecAudit
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.agent_parts.launches import as_user, with_mesos_environment
-from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.access import AGENT_USER
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.fair_bounds import evicted
-from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal, local, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
-from mesos_actor.protocol.messages.exec_sessions import (
+from ...protocol import environment
+from ...protocol.access import AGENT_USER
+from ...protocol.errors import MesosActorError
+from ...protocol.fair_bounds import evicted
+from ...protocol.ids import Address, ContainerId, OperationId, Principal, local, node_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import ContainerExited, LaunchContainer
+from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     AttachContainer,
     CloseExec,
@@ -39,12 +33,18 @@ from mesos_actor.protocol.messages.exec_sessions import (
     StartExec,
     WriteExec,
 )
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation.container import DOCKER
+from ...protocol.messages.scheduler import Refused
+from ...protocol.messages.values import Command
+from ...protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
+from ...protocol.resources.bundle import Resources
+from ...protocol.senders import Sender
+from ...protocol.validation.container import DOCKER
+from ..access.exec_audit import ExecAudit
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from .launches import as_user, with_mesos_environment
+from .registration import Registration
+from .workload import Executor, TaskRun, Workload
 
 EXEC = local("exec")
 MAX_SESSIONS = 64

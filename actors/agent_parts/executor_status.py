@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
-from mesos_actor.protocol.messages.check_values import CheckStatus
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import Source
+from ...protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
+from ...protocol.messages.check_values import CheckStatus
+from ...protocol.messages.values import Status
+from ...protocol.task_state import Source
 
 MAX_TIMESTAMP_US = 10**17
 """In the year 5138; every format of dates can show it."""

@@ -9,16 +9,16 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.executor_status import bounded
-from mesos_actor.actors.agent_parts.launches import TaskOutcome
-from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
-from mesos_actor.actors.agent_parts.update_streams import UpdateVerdict
-from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
-from mesos_actor.protocol.messages.executors import ExecutorAcknowledged
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import TELLABLE, Reason, TaskState
+from ...protocol.messages.executors import ExecutorAcknowledged
+from ...protocol.messages.values import Status
+from ...protocol.task_state import TELLABLE, Reason, TaskState
+from ..actor import Context
+from .executor_status import bounded
+from .launches import TaskOutcome
+from .registration import Registration
+from .status_updates import StatusUpdates
+from .update_streams import UpdateVerdict
+from .workload import Executor, TaskRun, Workload
 
 MAX_UPDATE_NAME = 255
 """Longer update ids are refused, because they are stored to detect duplicates."""

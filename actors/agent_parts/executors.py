@@ -9,10 +9,40 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.agent_parts.container_sizes import size_of, with_size
-from mesos_actor.actors.agent_parts.executor_updates import KILLED_QUEUED, ExecutorUpdates
-from mesos_actor.actors.agent_parts.launches import (
+from ...protocol.ids import (
+    Address,
+    ContainerId,
+    ExecutorId,
+    FrameworkId,
+    Node,
+    Principal,
+    TaskId,
+    address,
+    node_of,
+)
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer
+from ...protocol.messages.executors import (
+    ExecutorRegistered,
+    ExecutorUpdate,
+    KillExecutorTask,
+    LaunchTasks,
+    ReconcileExecutor,
+    RegisterExecutor,
+    ShutdownYourself,
+)
+from ...protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
+from ...protocol.messages.values import ExecutorInfo, Status, Task
+from ...protocol.ownership import PREEMPTION, TRUSTED, may_act_for
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, TaskState
+from ..actor import Context, handles
+from ..composition import timer
+from ..reservations.agent_resources import AgentResources
+from ..settings import AgentSettings
+from .container_sizes import size_of, with_size
+from .executor_updates import KILLED_QUEUED, ExecutorUpdates
+from .launches import (
     CONTAINERIZER,
     TaskOutcome,
     as_user,
@@ -24,39 +54,9 @@ from mesos_actor.actors.agent_parts.launches import (
     with_access,
     with_mesos_environment,
 )
-from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.status_updates import RESIZE_TIMER, StatusUpdates
-from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.reservations.agent_resources import AgentResources
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import (
-    Address,
-    ContainerId,
-    ExecutorId,
-    FrameworkId,
-    Node,
-    Principal,
-    TaskId,
-    address,
-    node_of,
-)
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer
-from mesos_actor.protocol.messages.executors import (
-    ExecutorRegistered,
-    ExecutorUpdate,
-    KillExecutorTask,
-    LaunchTasks,
-    ReconcileExecutor,
-    RegisterExecutor,
-    ShutdownYourself,
-)
-from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
-from mesos_actor.protocol.messages.values import ExecutorInfo, Status, Task
-from mesos_actor.protocol.ownership import PREEMPTION, TRUSTED, may_act_for
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, TaskState
+from .registration import Registration
+from .status_updates import RESIZE_TIMER, StatusUpdates
+from .workload import Executor, HostedFramework, TaskRun, Workload
 
 REGISTRATION_TIMER = "executor:"
 """Timer prefix, followed by the container id: the executor's registration deadline."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from mesos_actor.actors.agent_parts.launches import TaskOutcome
-from mesos_actor.actors.agent_parts.workload import TaskRun
-from mesos_actor.protocol.task_state import Reason, TaskState
+from ...protocol.task_state import Reason, TaskState
+from .launches import TaskOutcome
+from .workload import TaskRun
 
 
 def members_to_kill(members: Collection[TaskRun], has_failed: bool) -> list[TaskRun]:

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mesos_actor.actors.access.agent_access import ports_of
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.container_sizes import size_of
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
-from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.resources import ranges
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.values import Task
+from ...protocol.resources import ranges
+from ..access.agent_access import ports_of
+from ..actor import Context
+from ..composition import timer
+from ..settings import AgentSettings
+from .container_sizes import size_of
+from .launches import CONTAINERIZER
+from .workload import TaskRun, Workload
 
 NARROW_TIMER = "group-ports"
 NARROW_AFTER_US = 500_000

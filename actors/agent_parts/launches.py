@@ -11,15 +11,15 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
-from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
-from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.protocol.validation.network import BRIDGE
+from ...protocol import environment
+from ...protocol.access import Access
+from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
+from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
+from ...protocol.messages.secrets import SecretValue
+from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
+from ...protocol.ownership import TRUSTED
+from ...protocol.task_state import Reason, TaskState
+from ...protocol.validation.network import BRIDGE
 
 CONTAINERIZER = local("containerizer")
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.agent_parts.workload import HostedFramework, Workload
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.resources.bundle import Resources, total
+from ...protocol.ids import ContainerId
+from ...protocol.messages.values import Task
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import Resources, total
+from ..actor import SECOND_US
+from .workload import HostedFramework, Workload
 
 MAX_LINGER_US = 300 * SECOND_US
 """The longest grace period after the removal of a team's framework."""

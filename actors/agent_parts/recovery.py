@@ -10,19 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from mesos_actor.actors.actor import SECOND_US, Context
-from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
-from mesos_actor.actors.agent_parts.executors import Executors
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome, absent_outcome
-from mesos_actor.actors.agent_parts.sandbox_owners import OWNER_PREFIX
-from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
-from mesos_actor.actors.agent_parts.tasks import Tasks
-from mesos_actor.actors.agent_parts.update_streams import Stream
-from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.ids import ContainerId
+from ...protocol.messages.base import Record
+from ...protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ForgetContainer,
@@ -30,9 +20,19 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
     RecoveredContainer,
 )
-from mesos_actor.protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
-from mesos_actor.protocol.messages.values import OutputLimit
-from mesos_actor.protocol.task_state import Reason, TaskState
+from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
+from ...protocol.messages.values import OutputLimit
+from ...protocol.task_state import Reason, TaskState
+from ..actor import SECOND_US, Context
+from ..settings import AgentSettings
+from .ended_tasks import acknowledged_streams
+from .executors import Executors
+from .launches import CONTAINERIZER, TaskOutcome, absent_outcome
+from .sandbox_owners import OWNER_PREFIX
+from .status_updates import StatusUpdates
+from .tasks import Tasks
+from .update_streams import Stream
+from .workload import Executor, HostedFramework, TaskRun, Workload
 
 RECOVER_TIMER = "recover"
 REPEAT_US = 5_000_000
@@ -95,7 +95,7 @@ class Recovery:
         known = [(key, record.ended) for key, record in ended.items() if record.ended is not None]
         for key in self._workload.ended.restore(known):
             ctx.persist(key, None)
-        self._reports.accountant.load(ctx, records)
+        self._reports.extensions.emit("recovered", ctx, records)
         self.running = True
         self._ask(ctx)
 

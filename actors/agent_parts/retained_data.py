@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
-from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
-from mesos_actor.protocol.decoded_size import decoded_bytes
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.messages.values import Status, Task
+from ...protocol.decoded_size import decoded_bytes
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.scheduler import Update
+from ...protocol.messages.values import Status, Task
+from .workload import TaskRun, Workload
 
 MAX_TASK_BYTES = 256 << 20
 """A team's tasks of custom executors, and its queued and ended tasks. At the limit, its new tasks are dropped."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.protocol.fair_bounds import evicted
-from mesos_actor.protocol.ids import FrameworkId, id_number
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.protocol.messages.records import AgentFrameworkRecord
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from ...protocol.fair_bounds import evicted
+from ...protocol.ids import FrameworkId, id_number
+from ...protocol.messages.base import Record
+from ...protocol.messages.records import AgentFrameworkRecord
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import LOCAL, TRUSTED
+from ..actor import Context
 
 OWNER_PREFIX = "owner/"
 MAX_OWNERS = 5_000

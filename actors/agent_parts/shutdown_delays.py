@@ -6,12 +6,12 @@ is not persisted: a restarted agent finds the task KILLING and waits again, beca
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
-from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import KillContainer
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import KillContainer
+from ..actor import Context
+from ..composition import timer
+from .launches import CONTAINERIZER
+from .workload import TaskRun, Workload
 
 DELAY_TIMER = "shutdown-delay:"
 """Timer prefix, followed by the container id."""

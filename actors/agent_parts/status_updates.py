@@ -10,28 +10,27 @@ from collections import Counter, deque
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.accounting.accountant import Accountant
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.agent_parts.check_results import is_healthy, with_checks
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome, run_id
-from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.retained_data import RetainedData, smallest_team_first
-from mesos_actor.actors.agent_parts.update_streams import Stream, UpdateStreams
-from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.actors.task_history import with_killer
-from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, local
-from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
-from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
-from mesos_actor.protocol.messages.check_values import CheckState
-from mesos_actor.protocol.messages.checks import StopChecks
-from mesos_actor.protocol.messages.containers import ForgetContainer
-from mesos_actor.protocol.messages.scheduler import ExecutorLost, Update
-from mesos_actor.protocol.messages.values import Status, TaskReport
-from mesos_actor.protocol.ownership import EVICTORS
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, Source, TaskState
+from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, local
+from ...protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
+from ...protocol.messages.bounds import MAX_REASON_CHARS
+from ...protocol.messages.check_values import CheckState
+from ...protocol.messages.checks import StopChecks
+from ...protocol.messages.containers import ForgetContainer
+from ...protocol.messages.scheduler import ExecutorLost, Update
+from ...protocol.messages.values import Status, TaskReport
+from ...protocol.ownership import EVICTORS
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, Source, TaskState
+from ..actor import Context, handles
+from ..composition import Extensions, timer
+from ..settings import AgentSettings
+from ..task_history import with_killer
+from .check_results import is_healthy, with_checks
+from .launches import CONTAINERIZER, TaskOutcome, run_id
+from .registration import Registration
+from .retained_data import RetainedData, smallest_team_first
+from .update_streams import Stream, UpdateStreams
+from .workload import HostedFramework, TaskRun, Workload
 
 CHECKS = local("checks")
 UPDATES_TIMER = "updates"
@@ -65,7 +64,12 @@ class StatusUpdates:
     """Connects the agent's update streams to its store, its timers and its master."""
 
     def __init__(
-        self, settings: AgentSettings, registration: Registration, streams: UpdateStreams, workload: Workload
+        self,
+        settings: AgentSettings,
+        registration: Registration,
+        streams: UpdateStreams,
+        workload: Workload,
+        extensions: Extensions,
     ) -> None:
         self._registration = registration
         self._workload = workload
@@ -82,7 +86,7 @@ class StatusUpdates:
         self._has_registered = False
         self.streams = streams
         self.retained = RetainedData(workload)
-        self.accountant = Accountant(settings, registration, workload)
+        self.extensions = extensions
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()
 
@@ -147,8 +151,8 @@ class StatusUpdates:
                 at_us, state, reason, text = stream.history[-1]
                 stream.history[-1] = (at_us, state, reason, with_killer(text, run.killed_by))
             stream.ended = run.report(whole=True)
-        if run is not None and self.accountant.enabled:
-            self.accountant.note(ctx, run, status)
+        if run is not None:
+            self.extensions.emit("task_updated", ctx, run, status)
         if update is not None and run is not None and run.has_queue and status.state in _BATCHED:
             self._add_to_batch(ctx, stream, update)
             return
@@ -198,8 +202,7 @@ class StatusUpdates:
             left_us = framework.left_us or ctx.now_us
             text = "Framework has been removed"
             self.streams.end_unheard(run.stream, TaskState.KILLED, left_us, Reason.FRAMEWORK_REMOVED, text)
-            if self.accountant.enabled:
-                self.accountant.note(ctx, run, outcome)
+            self.extensions.emit("task_updated", ctx, run, outcome)
             self._forget_unheard(ctx, framework, run)
         else:
             self._send_outcome(ctx, run, outcome)

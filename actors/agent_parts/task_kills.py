@@ -5,26 +5,26 @@ Source: Mesos src/slave/slave.cpp `killTask`, `shutdownExecutor`, `shutdownFrame
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.agent_parts.executors import Executors
-from mesos_actor.actors.agent_parts.group_fate import members_to_kill
-from mesos_actor.actors.agent_parts.group_ports import GroupPorts
-from mesos_actor.actors.agent_parts.launches import (
-    CONTAINERIZER,
-)
-from mesos_actor.actors.agent_parts.lingering import MAX_LINGER_US, containers_of, is_of_a_team
-from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
-from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
-from mesos_actor.actors.agent_parts.task_queues import TaskQueues
-from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.protocol.ids import Address, FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.ids import Address, FrameworkId, TaskId
+from ...protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
+from ...protocol.messages.containers import (
     KillContainer,
 )
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, TaskState
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, TaskState
+from ..actor import Context, handles
+from ..composition import timer
+from .executors import Executors
+from .group_fate import members_to_kill
+from .group_ports import GroupPorts
+from .launches import (
+    CONTAINERIZER,
+)
+from .lingering import MAX_LINGER_US, containers_of, is_of_a_team
+from .shutdown_delays import ShutdownDelays
+from .status_updates import StatusUpdates
+from .task_queues import TaskQueues
+from .workload import TaskRun, Workload
 
 
 class TaskKills:

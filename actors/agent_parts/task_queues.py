@@ -11,21 +11,21 @@ from collections import deque
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.launches import run_id
-from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
-from mesos_actor.actors.agent_parts.workload import TaskRun, Workload, task_key
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.conditions import Conditions
-from mesos_actor.protocol.decoded_size import decoded_bytes
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import KillTask, RunTasks
-from mesos_actor.protocol.messages.records import TaskRecord
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.ownership import EVICTORS
-from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.protocol.validation.task_queue import DROP_REASON, QUEUE_TIMEOUT_US
+from ...protocol.decoded_size import decoded_bytes
+from ...protocol.ids import ContainerId, FrameworkId, TaskId
+from ...protocol.messages.agents import KillTask, RunTasks
+from ...protocol.messages.records import TaskRecord
+from ...protocol.messages.values import Task
+from ...protocol.ownership import EVICTORS
+from ...protocol.task_state import Reason, TaskState
+from ...protocol.validation.task_queue import DROP_REASON, QUEUE_TIMEOUT_US
+from ..actor import Context
+from ..composition import timer
+from ..conditions import Conditions
+from .launches import run_id
+from .registration import Registration
+from .status_updates import StatusUpdates
+from .workload import TaskRun, Workload, task_key
 
 TIMER = "queue:"
 """Timer prefix, followed by the queue's name."""

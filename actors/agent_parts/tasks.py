@@ -9,13 +9,32 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.agent_parts.container_sizes import size_of, with_size
-from mesos_actor.actors.agent_parts.docker_volumes import volume_refusal
-from mesos_actor.actors.agent_parts.executors import Executors
-from mesos_actor.actors.agent_parts.group_fate import sidecar_failure
-from mesos_actor.actors.agent_parts.group_ports import GroupPorts
-from mesos_actor.actors.agent_parts.launches import (
+from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.check_values import CheckState
+from ...protocol.messages.containers import (
+    ContainerExited,
+    ContainerFailed,
+    ContainerStarted,
+    ForgetContainer,
+    KillContainer,
+)
+from ...protocol.messages.executors import KillExecutorTask
+from ...protocol.messages.values import NO_LIMITS, Task
+from ...protocol.ownership import TRUSTED
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, TaskState
+from ...protocol.validation.team_limits import pinning_error
+from ..actor import Context, handles
+from ..composition import timer
+from ..reservations.agent_resources import AgentResources
+from ..settings import AgentSettings
+from .container_sizes import size_of, with_size
+from .docker_volumes import volume_refusal
+from .executors import Executors
+from .group_fate import sidecar_failure
+from .group_ports import GroupPorts
+from .launches import (
     CONTAINERIZER,
     TaskOutcome,
     as_user,
@@ -27,32 +46,13 @@ from mesos_actor.actors.agent_parts.launches import (
     with_access,
     with_mesos_environment,
 )
-from mesos_actor.actors.agent_parts.lingering import in_the_way
-from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.retained_data import TOO_MUCH_RETAINED
-from mesos_actor.actors.agent_parts.status_updates import COMPLETION_TIMER, StatusUpdates
-from mesos_actor.actors.agent_parts.task_kills import TaskKills
-from mesos_actor.actors.agent_parts.task_queues import TaskQueues
-from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.reservations.agent_resources import AgentResources
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.check_values import CheckState
-from mesos_actor.protocol.messages.containers import (
-    ContainerExited,
-    ContainerFailed,
-    ContainerStarted,
-    ForgetContainer,
-    KillContainer,
-)
-from mesos_actor.protocol.messages.executors import KillExecutorTask
-from mesos_actor.protocol.messages.values import NO_LIMITS, Task
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.protocol.validation.team_limits import pinning_error
+from .lingering import in_the_way
+from .registration import Registration
+from .retained_data import TOO_MUCH_RETAINED
+from .status_updates import COMPLETION_TIMER, StatusUpdates
+from .task_kills import TaskKills
+from .task_queues import TaskQueues
+from .workload import Executor, HostedFramework, TaskRun, Workload
 
 NO_LIMITS_HERE = (
     "The task has limits, and this agent keeps none (it was started with --isolation process): launch it without "
@@ -224,7 +224,7 @@ class Tasks:
         if task.group:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
             self.group_ports.share(run, order.tasks)
-        self._reports.accountant.launched(ctx, run, order.origin)
+        self._reports.extensions.emit("task_launched", ctx, run, order)
         if not recorded:
             ctx.persist(run.record_key, run.record())
         command = as_user(task.command, framework.info)
@@ -267,7 +267,7 @@ class Tasks:
         run.executor = executor
         executor.take(run)
         self._workload.add_run(framework, run)
-        self._reports.accountant.launched(ctx, run, order.origin)
+        self._reports.extensions.emit("task_launched", ctx, run, order)
         ctx.persist(run.record_key, run.record())
         self.limit(ctx, run)
         for_executors.setdefault(executor.container_id, (executor, []))[1].append(task)

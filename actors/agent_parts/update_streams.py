@@ -29,14 +29,14 @@ from collections import deque
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.task_history import Change, note
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
-from mesos_actor.protocol.messages.check_values import CheckState
-from mesos_actor.protocol.messages.records import StreamRecord
-from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.messages.values import Status, TaskReport
-from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, TaskState
+from ...protocol.backoff import Backoff
+from ...protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
+from ...protocol.messages.check_values import CheckState
+from ...protocol.messages.records import StreamRecord
+from ...protocol.messages.scheduler import Update
+from ...protocol.messages.values import Status, TaskReport
+from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
+from ..task_history import Change, note
 
 WINDOW = 16
 """Updates of one stream that may be in flight; more wait for an acknowledgement."""

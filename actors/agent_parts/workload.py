@@ -10,21 +10,13 @@ from itertools import chain, islice
 
 from msgspec.structs import asdict, replace
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.counters import Counters
-from mesos_actor.actors.agent_parts.ended_tasks import EndedTasks
-from mesos_actor.actors.agent_parts.launches import TaskOutcome
-from mesos_actor.actors.agent_parts.sandbox_owners import SandboxOwners
-from mesos_actor.actors.agent_parts.update_streams import Stream
-from mesos_actor.actors.sharing.relay_budget import RelayBudget
-from mesos_actor.actors.task_history import brief
-from mesos_actor.protocol.access import DEFAULT_ROLE, Access
-from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import UpdateContainer
-from mesos_actor.protocol.messages.history import LaunchOrigin
-from mesos_actor.protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, TaskRecord
-from mesos_actor.protocol.messages.values import (
+from ...protocol.access import DEFAULT_ROLE, Access
+from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import UpdateContainer
+from ...protocol.messages.history import LaunchOrigin
+from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, TaskRecord
+from ...protocol.messages.values import (
     ExecutorInfo,
     ExecutorReport,
     FrameworkInfo,
@@ -32,9 +24,17 @@ from mesos_actor.protocol.messages.values import (
     TaskReport,
     TaskSummary,
 )
-from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.limits import Total
+from ...protocol.ownership import EXECUTOR_PRINCIPAL
+from ...protocol.resources.bundle import Resources
+from ...protocol.validation.limits import Total
+from ..actor import Context
+from ..sharing.relay_budget import RelayBudget
+from ..task_history import brief
+from .counters import Counters
+from .ended_tasks import EndedTasks
+from .launches import TaskOutcome
+from .sandbox_owners import SandboxOwners
+from .update_streams import Stream
 
 MAX_TOLD = 1_000
 """Limit on frameworks reported to the master at each ping."""

@@ -9,13 +9,13 @@ from __future__ import annotations
 from operator import add, sub
 from typing import TypeAlias
 
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.errors import InternalError
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
-from mesos_actor.protocol.resources.bundle import total as sum_of
-from mesos_actor.protocol.resources.details import REVOCABLE
+from ...protocol.errors import InternalError
+from ...protocol.ids import AgentId
+from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.resources.bundle import total as sum_of
+from ...protocol.resources.details import REVOCABLE
+from .nodes import RoleMember
+from .vectors import Kinds, Vector
 
 Bundle: TypeAlias = tuple[Resources, Vector]
 

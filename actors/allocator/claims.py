@@ -11,10 +11,10 @@ from operator import sub
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.bundle import Resource, Resources
+from .agent_pool import AgentPool, Bundle
+from .nodes import RoleMember
+from .vectors import Kinds, Vector
 
 
 class Claim:

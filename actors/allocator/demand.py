@@ -10,10 +10,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
-from mesos_actor.protocol.messages.values import Demand
+from ...protocol.ids import AgentId
+from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
+from ...protocol.messages.values import Demand
+from .vectors import Kinds, Vector
 
 MAX_SHAPES_PER_ROLE = 100
 """Limit on shapes per framework and role; further ones are ignored."""

@@ -13,20 +13,20 @@ import random
 from collections.abc import Iterator, Mapping, Sequence
 from operator import sub
 
-from mesos_actor.actors.allocator import report as allocator_report
-from mesos_actor.actors.allocator import run
-from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.allocator.demand import Wanted
-from mesos_actor.actors.allocator.gangs import VISITS_PER_BATCH, end_pauses, repay
-from mesos_actor.actors.allocator.interface import Allocation, Refusal
-from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
-from mesos_actor.actors.allocator.policy import Policy
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.allocator.suitability import WORK_PER_BATCH
-from mesos_actor.protocol.errors import InternalError
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
-from mesos_actor.protocol.messages.values import Demand
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from ...protocol.errors import InternalError
+from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.messages.values import Demand
+from ...protocol.resources.bundle import Attributes, Resources
+from . import report as allocator_report
+from . import run
+from .agent_pool import AgentPool
+from .demand import Wanted
+from .gangs import VISITS_PER_BATCH, end_pauses, repay
+from .interface import Allocation, Refusal
+from .nodes import FrameworkState, RoleMember
+from .policy import Policy
+from .state import AllocatorState
+from .suitability import WORK_PER_BATCH
 
 MIN_ALLOCATABLE_MILLICPUS = 10
 MIN_ALLOCATABLE_MEM_MILLI = 32_000

@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 from operator import add, sub
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.claims import Claim, with_amounts
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.quota_book import QuotaBook
-from mesos_actor.actors.allocator.quota_rules import BY_DEFAULT, ESSENTIAL, is_useless
-from mesos_actor.actors.allocator.team_book import TeamBook
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
+from .agent_pool import AgentPool, Bundle
+from .claims import Claim, with_amounts
+from .nodes import RoleMember
+from .quota_book import QuotaBook
+from .quota_rules import BY_DEFAULT, ESSENTIAL, is_useless
+from .team_book import TeamBook
+from .vectors import Kinds, Vector
 
 COUNTED = (0, 1, 2)
 """The places of cpus, mem and disk."""

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from itertools import chain
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.claims import trimmed
-from mesos_actor.actors.allocator.demand import Wanted
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.state import AllocatorState
+from .agent_pool import AgentPool, Bundle
+from .claims import trimmed
+from .demand import Wanted
+from .nodes import RoleMember
+from .state import AllocatorState
 
 VISITS_PER_RUN, VISITS_PER_BATCH = 50, 20_000
 """How many agents the searches of all gangs may visit with each run and each batch run. Shapes and constraints count

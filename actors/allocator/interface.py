@@ -14,9 +14,9 @@ from typing import Protocol
 
 import msgspec
 
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
-from mesos_actor.protocol.messages.values import Demand
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.messages.values import Demand
+from ...protocol.resources.bundle import Attributes, Resources
 
 
 class Allocation(msgspec.Struct, frozen=True, gc=False):

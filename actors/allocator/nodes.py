@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from mesos_actor.actors.allocator.demand import Wanted
-from mesos_actor.actors.allocator.quota_book import Account
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
-from mesos_actor.protocol.resources.bundle import Resources
+from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.resources.bundle import Resources
+from .demand import Wanted
+from .quota_book import Account
+from .vectors import Vector
 
 DEFAULT_WEIGHT_MILLI = 1_000
 

@@ -18,8 +18,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.ids import FrameworkId, Principal
+from ...protocol.backoff import Backoff
+from ...protocol.ids import FrameworkId, Principal
 
 FIRST_PAUSE_US = 5_000_000
 MAX_PAUSE_US = 300_000_000

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from operator import add, sub
 
-from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.protocol.ids import AgentId
+from ...protocol.ids import AgentId
+from .nodes import FrameworkState, RoleMember
+from .vectors import Vector
 
 
 class OutstandingOfferLimit:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import islice
 
-from mesos_actor.actors.allocator.nodes import RoleNode
-from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, DefaultLimit
-from mesos_actor.actors.allocator.quota_rules import ESSENTIAL
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.details import REVOCABLE
+from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.details import REVOCABLE
+from .nodes import RoleNode
+from .quota_book import NO_DEFAULT_LIMIT, DefaultLimit
+from .quota_rules import ESSENTIAL
+from .state import AllocatorState
 
 MAX_RIVALS = 32
 """Clients of other teams that are asked whether they wait for an offer's resources."""

@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple, TypeAlias
 
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.resources.bundle import MILLI
-from mesos_actor.protocol.resources.details import REVOCABLE
-from mesos_actor.protocol.validation.quotas import lineage
+from ...protocol.ids import Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.resources.bundle import MILLI
+from ...protocol.resources.details import REVOCABLE
+from ...protocol.validation.quotas import lineage
+from .vectors import Kinds, Vector
 
 UNLIMITED = 1 << 62
 """More than any cluster has."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 from bisect import insort
 from collections.abc import Iterable, Iterator
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.claims import with_amounts
-from mesos_actor.actors.allocator.nodes import RoleMember, RoleNode
-from mesos_actor.actors.allocator.quota_book import Account, Charges, Meter, QuotaBook
-from mesos_actor.actors.allocator.role_tree import RoleTree
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.resources.bundle import Resource, Resources
-from mesos_actor.protocol.resources.details import REVOCABLE
-from mesos_actor.protocol.resources.text import scalar_text
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.details import REVOCABLE
+from ...protocol.resources.text import scalar_text
+from .agent_pool import AgentPool, Bundle
+from .claims import with_amounts
+from .nodes import RoleMember, RoleNode
+from .quota_book import Account, Charges, Meter, QuotaBook
+from .role_tree import RoleTree
+from .vectors import Kinds, Vector
 
 ESSENTIAL = (0, 1)
 """The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from operator import add
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.interface import Refusal
-from mesos_actor.actors.allocator.nodes import FrameworkState, Group, RoleMember, RoleNode
-from mesos_actor.actors.allocator.quota_book import Account, QuotaBook
-from mesos_actor.actors.allocator.quota_rules import ESSENTIAL, idle_charges, quota_text, within_quota
-from mesos_actor.actors.allocator.role_tree import RoleTree
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.allocator.suitability import Suitability
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.protocol.ids import FrameworkId, Role
-from mesos_actor.protocol.resources.bundle import total as sum_of
+from ...protocol.ids import FrameworkId, Role
+from ...protocol.resources.bundle import total as sum_of
+from .agent_pool import AgentPool, Bundle
+from .interface import Refusal
+from .nodes import FrameworkState, Group, RoleMember, RoleNode
+from .quota_book import Account, QuotaBook
+from .quota_rules import ESSENTIAL, idle_charges, quota_text, within_quota
+from .role_tree import RoleTree
+from .state import AllocatorState
+from .suitability import Suitability
+from .vectors import Vector
 
 _GENERAL = ("inactive-framework", "suppressed")
 """The reasons that are given even for an agent that a constraint excludes."""

@@ -21,9 +21,9 @@ from collections.abc import Iterable, Iterator
 from math import lcm
 from operator import add, mul, neg
 
-from mesos_actor.actors.allocator.nodes import DEFAULT_WEIGHT_MILLI, Entry, Group, Node, RoleMember, RoleNode
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.ids import FrameworkId, Role
+from ...protocol.ids import FrameworkId, Role
+from .nodes import DEFAULT_WEIGHT_MILLI, Entry, Group, Node, RoleMember, RoleNode
+from .vectors import Kinds, Vector
 
 WEIGHT_SHIFT = 64
 MILLIONTHS = 1_000_000

@@ -11,13 +11,13 @@ import random
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.gangs import VISITS_PER_RUN, Part, place_gang, repay
-from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.quota_rules import OwedRoles
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.protocol.resources.details import REVOCABLE
+from ...protocol.resources.details import REVOCABLE
+from .agent_pool import AgentPool, Bundle
+from .gangs import VISITS_PER_RUN, Part, place_gang, repay
+from .interface import Allocation
+from .nodes import RoleMember
+from .quota_rules import OwedRoles
+from .state import AllocatorState
 
 STARVATION_RUNS = 10
 """A framework starves when its declared demand was skipped in this many runs that made offers, multiplied by the number

@@ -6,7 +6,7 @@ A team is a value of `AllocatorState.team_of`, so nothing is counted unless ther
 
 from __future__ import annotations
 
-from mesos_actor.actors.allocator.nodes import RoleMember
+from .nodes import RoleMember
 
 SEATS_PER_TEAM, SHAPES_PER_SEAT = 2_000, 5
 TURNS_PER_STAY = 4

@@ -10,24 +10,24 @@ from collections.abc import Callable, Container, Hashable
 from operator import add, sub
 from typing import NamedTuple
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.claims import Claim
-from mesos_actor.actors.allocator.filled_hosts import FilledHosts
-from mesos_actor.actors.allocator.filters import FilterBook
-from mesos_actor.actors.allocator.idle_offers import IdleOffers
-from mesos_actor.actors.allocator.nodes import FrameworkState, RoleMember
-from mesos_actor.actors.allocator.outstanding_limit import OutstandingOfferLimit
-from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, UNLIMITED, QuotaBook
-from mesos_actor.actors.allocator.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
-from mesos_actor.actors.allocator.role_tree import RoleTree
-from mesos_actor.actors.allocator.seats import Seats
-from mesos_actor.actors.allocator.suitability import Suitability
-from mesos_actor.actors.allocator.team_book import TeamBook
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
-from mesos_actor.protocol.resources.details import REVOCABLE
+from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.resources.details import REVOCABLE
+from .agent_pool import AgentPool, Bundle
+from .claims import Claim
+from .filled_hosts import FilledHosts
+from .filters import FilterBook
+from .idle_offers import IdleOffers
+from .nodes import FrameworkState, RoleMember
+from .outstanding_limit import OutstandingOfferLimit
+from .quota_book import NO_DEFAULT_LIMIT, UNLIMITED, QuotaBook
+from .quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
+from .role_tree import RoleTree
+from .seats import Seats
+from .suitability import Suitability
+from .team_book import TeamBook
+from .vectors import Kinds, Vector
 
 
 class AllocatorState:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from mesos_actor.actors.allocator.demand import Wanted
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.values import Demand
+from ...protocol.ids import AgentId
+from ...protocol.messages.values import Demand
+from .demand import Wanted
 
 WORK_PER_BATCH = 40_000
 """The work of one payer's checks between two batch allocations, or for one explanation. A unit is about 1 us."""

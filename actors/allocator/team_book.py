@@ -12,15 +12,15 @@ from collections.abc import Iterable, Mapping
 from operator import add
 from typing import NamedTuple
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool, Bundle
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.quota_book import UNLIMITED, Account, DefaultLimit, QuotaBook
-from mesos_actor.actors.allocator.quota_rules import BY_DEFAULT
-from mesos_actor.actors.allocator.vectors import Kinds, Vector
-from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.text import scalar_text
+from ...protocol.ids import Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.text import scalar_text
+from .agent_pool import AgentPool, Bundle
+from .nodes import RoleMember
+from .quota_book import UNLIMITED, Account, DefaultLimit, QuotaBook
+from .quota_rules import BY_DEFAULT
+from .vectors import Kinds, Vector
 
 
 class HostUse(NamedTuple):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from mesos_actor.protocol.resources.bundle import Resource, Resources
-from mesos_actor.protocol.resources.details import REVOCABLE
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.details import REVOCABLE
 
 Vector: TypeAlias = tuple[int, ...]
 """Thousandths of each scalar kind over all roles, in the order of `Kinds.index`."""

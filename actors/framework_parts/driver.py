@@ -14,25 +14,14 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, anybody, handles
-from mesos_actor.actors.callbacks import CallbackActor, CallbackHost
-from mesos_actor.actors.composition import Composition, timer
-from mesos_actor.actors.framework import Framework
-from mesos_actor.actors.framework_parts.gangs import Gangs
-from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.actors.framework_parts.offer_book import OfferBook
-from mesos_actor.actors.framework_parts.requests import Requests
-from mesos_actor.actors.framework_parts.role_requests import RoleRequests
-from mesos_actor.actors.framework_parts.subscription import SUBSCRIPTION, Subscription
-from mesos_actor.actors.framework_parts.tracked_tasks import TrackedTasks
-from mesos_actor.protocol.errors import ConfigError, LocalError, PeerError
-from mesos_actor.protocol.ids import Address, Node, OperationId, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import QueryResult
-from mesos_actor.protocol.messages.containers import FileData
-from mesos_actor.protocol.messages.exec_sessions import SignalContainer
-from mesos_actor.protocol.messages.records import SubscriptionRecord, UserRecord
-from mesos_actor.protocol.messages.scheduler import (
+from ...protocol.errors import ConfigError, LocalError, PeerError
+from ...protocol.ids import Address, Node, OperationId, node_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import QueryResult
+from ...protocol.messages.containers import FileData
+from ...protocol.messages.exec_sessions import SignalContainer
+from ...protocol.messages.records import SubscriptionRecord, UserRecord
+from ...protocol.messages.scheduler import (
     ASK_ELSEWHERE,
     Accept,
     AcceptGang,
@@ -48,8 +37,19 @@ from mesos_actor.protocol.messages.scheduler import (
     Teardown,
     Unsubscribe,
 )
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.values import Status
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, anybody, handles
+from ..callbacks import CallbackActor, CallbackHost
+from ..composition import Composition, timer
+from ..framework import Framework
+from .gangs import Gangs
+from .link import Link
+from .offer_book import OfferBook
+from .requests import Requests
+from .role_requests import RoleRequests
+from .subscription import SUBSCRIPTION, Subscription
+from .tracked_tasks import TrackedTasks
 
 MAX_KEPT = 101_000
 """Limit on the records that an author may persist: one per instance of the largest batch, plus a margin."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.protocol.ids import TaskId
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from ...protocol.ids import TaskId
+from ...protocol.messages.values import Status
+from ...protocol.task_state import TERMINAL, TaskState
+from ..actor import Context
+from ..composition import timer
+from .link import Link
 
 
 class _Gang:

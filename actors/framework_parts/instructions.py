@@ -5,8 +5,8 @@ Without it, a retried rollback would be rolled back again, and a retried `apply`
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import OperationId
-from mesos_actor.protocol.messages.scheduler import InstructionDone
+from ...protocol.ids import OperationId
+from ...protocol.messages.scheduler import InstructionDone
 
 MAX_INSTRUCTIONS = 1_000
 MAX_ANSWERS_BYTES = 16 << 20

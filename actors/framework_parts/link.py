@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.callbacks import CallbackActor
-from mesos_actor.actors.framework import Framework
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import Address, FrameworkId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Teardown
+from ...protocol.errors import LocalError
+from ...protocol.ids import Address, FrameworkId
+from ...protocol.messages.base import Message
+from ...protocol.messages.scheduler import Teardown
+from ..actor import Context
+from ..callbacks import CallbackActor
+from ..framework import Framework
 
 
 class Link:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.ids import AgentId, TaskId
+from ...protocol.backoff import Backoff
+from ...protocol.ids import AgentId, TaskId
 
 FIRST_PAUSE_US = 2_000_000
 MAX_PAUSE_US = 60_000_000

@@ -7,17 +7,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.framework_parts.instructions import RecentInstructions
-from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
-from mesos_actor.protocol.message_sizes import encoded
-from mesos_actor.protocol.messages.clients import Query
-from mesos_actor.protocol.messages.containers import FileData, ReadFile, WriteFile
-from mesos_actor.protocol.messages.exec_sessions import ExecResult, SignalContainer
-from mesos_actor.protocol.messages.jobs import SubmitJob
-from mesos_actor.protocol.messages.scheduler import (
+from ...protocol.errors import LocalError
+from ...protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
+from ...protocol.message_sizes import encoded
+from ...protocol.messages.clients import Query
+from ...protocol.messages.containers import FileData, ReadFile, WriteFile
+from ...protocol.messages.exec_sessions import ExecResult, SignalContainer
+from ...protocol.messages.jobs import SubmitJob
+from ...protocol.messages.scheduler import (
     Instruction,
     InstructionDone,
     OperationResult,
@@ -25,8 +22,11 @@ from mesos_actor.protocol.messages.scheduler import (
     Teardown,
     ToExecutor,
 )
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.values import Status
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from .instructions import RecentInstructions
+from .link import Link
 
 MAX_OPERATIONS = 10_000
 """Limit on pending operations, and separately on pending file reads."""

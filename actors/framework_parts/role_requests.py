@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.actors.actor import SECOND_US, Context
-from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.protocol.backoff import Repeats
-from mesos_actor.protocol.ids import OperationId, Role
-from mesos_actor.protocol.message_sizes import encoded
-from mesos_actor.protocol.messages.scheduler import RequestDemand, Revive, Suppress
-from mesos_actor.protocol.messages.values import Demand
+from ...protocol.backoff import Repeats
+from ...protocol.ids import OperationId, Role
+from ...protocol.message_sizes import encoded
+from ...protocol.messages.scheduler import RequestDemand, Revive, Suppress
+from ...protocol.messages.values import Demand
+from ..actor import SECOND_US, Context
+from .link import Link
 
 CHANGE_REPEAT_US = 2 * SECOND_US
 CHANGE_REPEAT_MAX_US = 60 * SECOND_US

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.actors.framework_parts.role_requests import RoleRequests
-from mesos_actor.actors.leader_search import LeaderSearch
-from mesos_actor.protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
-from mesos_actor.protocol.messages.records import SubscriptionRecord
-from mesos_actor.protocol.messages.scheduler import Heartbeat, Subscribe
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.senders import Sender
+from ...protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
+from ...protocol.messages.records import SubscriptionRecord
+from ...protocol.messages.scheduler import Heartbeat, Subscribe
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..leader_search import LeaderSearch
+from .link import Link
+from .role_requests import RoleRequests
 
 SUBSCRIPTION = "subscription"
 """Key of the record that holds the framework's id."""

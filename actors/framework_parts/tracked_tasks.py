@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.framework import KnownTask
-from mesos_actor.actors.framework_parts.gangs import Gangs
-from mesos_actor.actors.framework_parts.link import Link
-from mesos_actor.actors.framework_parts.reconciliation import ReconcileRun
-from mesos_actor.actors.framework_parts.requests import Requests
-from mesos_actor.actors.framework_parts.update_dedup import Deliveries
-from mesos_actor.protocol.backoff import Repeats
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
-from mesos_actor.protocol.message_sizes import encoded
-from mesos_actor.protocol.messages.scheduler import Acknowledge, Kill, Reconcile, Update
-from mesos_actor.protocol.messages.values import Launch, Status, Task
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from ...protocol.backoff import Repeats
+from ...protocol.errors import LocalError
+from ...protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
+from ...protocol.message_sizes import encoded
+from ...protocol.messages.scheduler import Acknowledge, Kill, Reconcile, Update
+from ...protocol.messages.values import Launch, Status, Task
+from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL, Reason, TaskState
+from ..actor import SECOND_US, Context, handles
+from ..framework import KnownTask
+from .gangs import Gangs
+from .link import Link
+from .reconciliation import ReconcileRun
+from .requests import Requests
+from .update_dedup import Deliveries
 
 MAX_TASKS = 1_000_000
 """Tasks of one framework that have not ended (the master's own default limit)."""

@@ -10,20 +10,8 @@ from collections.abc import Hashable, Iterator
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.portions import PortionedWork
-from mesos_actor.actors.master_parts.proposals import Operation, Request
-from mesos_actor.actors.master_parts.reconciling import Reconciling
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.removals import FrameworkRemovals, unknown_subject
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.team_bounds import labels_error, role_levels_error
-from mesos_actor.protocol.ids import Address, FrameworkId, Node, Principal
-from mesos_actor.protocol.messages.registry import (
+from ...protocol.ids import Address, FrameworkId, Node, Principal
+from ...protocol.messages.registry import (
     AdmitFramework,
     Committed,
     CreateJob,
@@ -32,17 +20,29 @@ from mesos_actor.protocol.messages.registry import (
     RemoveFramework,
     UpdateFramework,
 )
-from mesos_actor.protocol.messages.scheduler import (
+from ...protocol.messages.scheduler import (
     Refused,
     Subscribe,
     Subscribed,
     Teardown,
     Unsubscribe,
 )
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import TRUSTED, id_token, may_act_for
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation import rules as validation
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import TRUSTED, id_token, may_act_for
+from ...protocol.senders import Sender
+from ...protocol.validation import rules as validation
+from ..actor import SECOND_US, Context, handles
+from ..composition import after_commit, after_refusal, recovers, timer
+from ..sharing.team_bounds import labels_error, role_levels_error
+from .offers import Offers
+from .portions import PortionedWork
+from .proposals import Operation, Request
+from .reconciling import Reconciling
+from .registry_client import RegistryClient, request_of
+from .removals import FrameworkRemovals, unknown_subject
+from .sessions import Sessions
+from .tables.entries import FrameworkEntry
+from .tables.term_tables import TermTables
 
 RECORD_AFTER_US = 10 * SECOND_US
 """Delay before a failover deadline is persisted: most frameworks find a new leader sooner, and cost no write."""

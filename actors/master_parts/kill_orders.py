@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
-from mesos_actor.protocol.messages.clients import KillByOperator
+from ...protocol.access import Access
+from ...protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
+from ...protocol.messages.clients import KillByOperator
 
 MAX_ORDERS = 1_000
 """Limit on pending orders; further ones are refused. A client gets half of what others leave."""

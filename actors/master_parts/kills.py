@@ -8,22 +8,22 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.kill_orders import PATIENCE_US, KillOrder, KillOrders
-from mesos_actor.actors.master_parts.reconciliation import explicit
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.cluster_state import MAX_KILLS
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import Address, FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import KillTaken, KillTask
-from mesos_actor.protocol.messages.clients import KillByOperator
-from mesos_actor.protocol.messages.scheduler import Kill, OperationResult, Refused, Update
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.protocol.validation import rules as validation
+from ...protocol.ids import Address, FrameworkId, TaskId
+from ...protocol.messages.agents import KillTaken, KillTask
+from ...protocol.messages.clients import KillByOperator
+from ...protocol.messages.scheduler import Kill, OperationResult, Refused, Update
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.validation import rules as validation
+from ..actor import Context, handles
+from ..composition import timer
+from .kill_orders import PATIENCE_US, KillOrder, KillOrders
+from .reconciliation import explicit
+from .sessions import Sessions
+from .tables.cluster_state import MAX_KILLS
+from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from .tables.term_tables import TermTables
 
 MAX_NAMED = 20
 """Limit on frameworks listed in one reply."""

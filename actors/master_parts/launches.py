@@ -13,37 +13,37 @@ from collections.abc import Sequence
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from mesos_actor.actors.accounting.recorder import launch_origin
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.postponed import Begun
-from mesos_actor.actors.master_parts.reconciliation import known
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.offer_table import Outstanding, offers_error
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.reservations.master_operations import ResourceOperations
-from mesos_actor.actors.reservations.rules import shared_volumes_error
-from mesos_actor.actors.sharing.team_bounds import TeamPorts
-from mesos_actor.protocol.access import command_of
-from mesos_actor.protocol.ids import AgentId, ExecutorId, Role
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
-from mesos_actor.protocol.messages.capabilities import SECRETS_CAPABILITY
-from mesos_actor.protocol.messages.history import LaunchOrigin
-from mesos_actor.protocol.messages.scheduler import Accept, OperationResult, Update
-from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.messages.values import ExecutorInfo, Launch, Status, Task
-from mesos_actor.protocol.resources.bundle import Resources, total
-from mesos_actor.protocol.resources.operations import ResourceOperation
-from mesos_actor.protocol.resources.remainder import Remainder
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, Source, TaskState
-from mesos_actor.protocol.validation import rules as validation
-from mesos_actor.protocol.validation.checks import unsupported_error
-from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
-from mesos_actor.protocol.validation.task_queue import queue_error, whole_queues
+from ...protocol.access import command_of
+from ...protocol.ids import AgentId, ExecutorId, Role
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.bounds import MAX_GANG_TASKS
+from ...protocol.messages.capabilities import SECRETS_CAPABILITY
+from ...protocol.messages.history import LaunchOrigin
+from ...protocol.messages.scheduler import Accept, OperationResult, Update
+from ...protocol.messages.secrets import SecretValue
+from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
+from ...protocol.resources.bundle import Resources, total
+from ...protocol.resources.operations import ResourceOperation
+from ...protocol.resources.remainder import Remainder
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, Source, TaskState
+from ...protocol.validation import rules as validation
+from ...protocol.validation.checks import unsupported_error
+from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
+from ...protocol.validation.task_queue import queue_error, whole_queues
+from ..actor import Context, Send, handles
+from ..allocator.interface import Allocation
+from ..reservations.master_operations import ResourceOperations
+from ..reservations.rules import shared_volumes_error
+from ..sharing.sites import KIND_LABEL
+from ..sharing.team_bounds import TeamPorts
+from .offers import Offers
+from .postponed import Begun
+from .reconciliation import known
+from .sessions import Sessions
+from .tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from .tables.offer_table import Outstanding, offers_error
+from .tables.term_tables import TermTables
 
 TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""
@@ -189,7 +189,7 @@ class Launches:
         grant = _Grant(self.cluster.agents[first.agent_id], first.role, resources)
         if self.term.keeps_history:
             offered_us = taken[0].expires_us - self.outstanding.timeout_us
-            grant.origin = launch_origin(ctx, framework, first.offer_id, offered_us)
+            grant.origin = _launch_origin(ctx, framework, first.offer_id, offered_us)
         return grant, taken[0] if len(taken) == 1 else min(taken, key=lambda one: one.expires_us)
 
     def _void(self, framework: FrameworkEntry, message: Accept, problem: str) -> _Void:
@@ -469,3 +469,13 @@ class Launches:
             executor_id=task.executor_id,
             timestamp_us=ctx.now_us,
         )
+
+
+def _launch_origin(ctx: Context, framework: FrameworkEntry, offer_id: str, offered_us: int) -> LaunchOrigin:
+    """Return the origin of the tasks that `framework` launches now on an offer. The offer's id becomes the cause of
+    this handler's messages, and so of the log lines that they lead to. A handler has one cause, so all launches of a
+    gang share that of the first."""
+    if not any(type(effect) is Send and type(effect.message) is RunTasks for effect in ctx.effects):
+        ctx.cause = offer_id
+    is_batch = framework.info.labels.get(KIND_LABEL) == "batch"
+    return LaunchOrigin(ctx.now_us, offered_us, framework.admitted_us if is_batch else 0, ctx.cause)

@@ -5,55 +5,52 @@ The parts are created in dependency order: each receives the earlier parts that 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from mesos_actor.actors.access.auditor import Auditor
-from mesos_actor.actors.access.authorizer import Authorizer
-from mesos_actor.actors.access.secrets import Secrets
-from mesos_actor.actors.accounting.recorder import Recorder
-from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.allocator.interface import Allocator
-from mesos_actor.actors.composition import Composition
-from mesos_actor.actors.master_parts.change_feed.changes import Watchers
-from mesos_actor.actors.master_parts.frameworks import Frameworks
-from mesos_actor.actors.master_parts.inspection.journal_writer import JournalWriter
-from mesos_actor.actors.master_parts.jobs import Jobs
-from mesos_actor.actors.master_parts.kills import Kills
-from mesos_actor.actors.master_parts.launches import Launches
-from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
-from mesos_actor.actors.master_parts.membership.agents import Agents
-from mesos_actor.actors.master_parts.membership.drains import Drains
-from mesos_actor.actors.master_parts.membership.history import History
-from mesos_actor.actors.master_parts.membership.hosts import Hosts
-from mesos_actor.actors.master_parts.membership.registration_parts import RegistrationParts
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.operators import Operators
-from mesos_actor.actors.master_parts.portions import PortionedWork
-from mesos_actor.actors.master_parts.reconciling import Reconciling
-from mesos_actor.actors.master_parts.registry_client import COLLECT_INTERVAL_US, RegistryClient
-from mesos_actor.actors.master_parts.removals import FrameworkRemovals
-from mesos_actor.actors.master_parts.replies import Replies
-from mesos_actor.actors.master_parts.role_requests import RoleRequests
-from mesos_actor.actors.master_parts.scheduler_pools import SchedulerPools
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.consistency import contradictions
-from mesos_actor.actors.master_parts.tables.term_facts import TermFacts
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.master_parts.tasks import Tasks
-from mesos_actor.actors.master_parts.term_metrics import TermMetrics
-from mesos_actor.actors.problems.quarantine import Quarantine
-from mesos_actor.actors.problems.reports import ProgressReports
-from mesos_actor.actors.reservations.master_operations import ResourceOperations
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.sharing.gang_launches import GangLaunches
-from mesos_actor.actors.sharing.preemption import Preemption
-from mesos_actor.actors.sharing.quotas import Quotas
-from mesos_actor.protocol.errors import InternalError
-from mesos_actor.protocol.ids import Address, Node
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.registry import Leading, ProposalRefused
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.senders import Sender
+from ...protocol.errors import InternalError
+from ...protocol.ids import Address, Node
+from ...protocol.messages.base import Message
+from ...protocol.messages.registry import Leading, ProposalRefused
+from ...protocol.messages.scheduler import Refused
+from ...protocol.senders import Sender
+from ..access.auditor import Auditor
+from ..access.authorizer import Authorizer
+from ..access.secrets import Secrets
+from ..actor import Actor, Context
+from ..allocator.interface import Allocator
+from ..composition import Composition, Extensions
+from ..problems.quarantine import Quarantine
+from ..problems.reports import ProgressReports
+from ..reservations.master_operations import ResourceOperations
+from ..settings import MasterSettings
+from ..sharing.gang_launches import GangLaunches
+from ..sharing.preemption import Preemption
+from ..sharing.quotas import Quotas
+from .change_feed.changes import Watchers
+from .frameworks import Frameworks
+from .inspection.journal_writer import JournalWriter
+from .kills import Kills
+from .launches import Launches
+from .membership.agent_failures import AgentFailures
+from .membership.agents import Agents
+from .membership.drains import Drains
+from .membership.history import History
+from .membership.hosts import Hosts
+from .membership.registration_parts import RegistrationParts
+from .offers import Offers
+from .operators import Operators
+from .portions import PortionedWork
+from .reconciling import Reconciling
+from .registry_client import COLLECT_INTERVAL_US, RegistryClient
+from .removals import FrameworkRemovals
+from .replies import Replies
+from .role_requests import RoleRequests
+from .sessions import Sessions
+from .tables.consistency import contradictions
+from .tables.term_facts import TermFacts
+from .tables.term_tables import TermTables
+from .tasks import Tasks
+from .term_metrics import TermMetrics
 
 PARTS = (
     RegistryClient,
@@ -77,14 +74,11 @@ PARTS = (
     Operators,
     Watchers,
     TermMetrics,
-    Recorder,
     FrameworkRemovals,
     Frameworks,
     Hosts,
     Drains,
     JournalWriter,
-    SchedulerPools,
-    Jobs,
     ProgressReports,
     Quotas,
     Preemption,
@@ -102,6 +96,7 @@ class LeaderTerm:
         allocator: Allocator,
         replies: Replies,
         deposed: Callable[[Context, ProposalRefused], None],
+        extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
         self.tables = tables = TermTables(settings, facts, allocator, replies)
         self.facts = facts
@@ -111,7 +106,6 @@ class LeaderTerm:
         self.authorizer = Authorizer(tables, self.registry, self.auditor)
         self.secrets = Secrets(tables, self.registry)
         self.metrics = TermMetrics(tables, self.registry)
-        self.recorder = Recorder(tables, self.registry)
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
         self.offers = Offers(tables, self.sessions)
@@ -146,15 +140,16 @@ class LeaderTerm:
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)
-        self.pools = SchedulerPools(tables, self.frameworks)
-        self.jobs = Jobs(tables, self.registry, self.frameworks, self.pools)
         self.progress_reports = ProgressReports(tables)
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.authorizer.followers = (self.quotas.follow_access, self.offers.follow_access)
         self.preemption = Preemption(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
+        self.extensions = Extensions()
+        for create in extensions:
+            self.extensions.add(create(self))
         self.composition = Composition(
-            [getattr(self, name) for name in vars(self) if isinstance(getattr(self, name), PARTS)],
+            [*(part for part in vars(self).values() if isinstance(part, PARTS)), *self.extensions.parts],
             {
                 **Actor.guards,
                 Sender.KEY_HOLDER: replies.key_holder,
@@ -177,10 +172,8 @@ class LeaderTerm:
             recover = self.composition.records.get(type(record))
             if recover is not None:  # facts about the cluster and its members are in the message itself
                 recover(ctx, record)
-        for framework in self.cluster.frameworks.values():
-            self.pools.add(ctx, framework)
         self.failures.expect_agents(ctx)
-        self.recorder.add_frameworks(ctx, message.records)
+        self.extensions.emit("term_began", ctx, message.records)
         self.quotas.begin(ctx)
         self.tables.journal.add(ctx, "leader-elected", f"{ctx.node} leads in term {message.term}")
         self.tables.timers.arm(ctx, "ping", 0)
@@ -190,7 +183,7 @@ class LeaderTerm:
         """End the term: notify all pending requesters and connected peers at once, and cancel all timers."""
         self.registry.give_up(ctx)
         self.operators.give_up(ctx)
-        self.pools.end(ctx)
+        self.extensions.emit("term_ended", ctx)
         self.kills.give_up(ctx, refused)
         self.operations.give_up(ctx, refused)
         self.watchers.end(ctx, refused)

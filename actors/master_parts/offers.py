@@ -12,23 +12,23 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.allocator.agent_pool import NOTHING
-from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.idle_offer_watch import IdleOfferWatch
-from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
-from mesos_actor.protocol.ids import FrameworkId, OfferId, Principal, Role
-from mesos_actor.protocol.messages import scheduler
-from mesos_actor.protocol.messages.scheduler import Decline, Rescind
-from mesos_actor.protocol.messages.values import DEFAULT_REFUSE_MS, Offer
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation import rules as validation
+from ...protocol.ids import FrameworkId, OfferId, Principal, Role
+from ...protocol.messages import scheduler
+from ...protocol.messages.scheduler import Decline, Rescind
+from ...protocol.messages.values import DEFAULT_REFUSE_MS, Offer
+from ...protocol.senders import Sender
+from ...protocol.validation import rules as validation
+from ..actor import Context, handles
+from ..allocator.agent_pool import NOTHING
+from ..allocator.interface import Allocation
+from ..allocator.policy import policy_of
+from ..composition import timer
+from ..sharing.idle_offer_watch import IdleOfferWatch
+from ..sharing.principal_limits import PrincipalLimits
+from .sessions import Sessions
+from .tables.entries import FrameworkEntry
+from .tables.offer_table import Outstanding
+from .tables.term_tables import TermTables
 
 MAX_OFFERS_PER_MESSAGE, MAX_RESERVED_OFFERS_PER_MESSAGE = 500, 100
 """Further offers for the same framework are sent in additional messages. The second limit applies once there are

@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.access.authorizer import is_control, is_read
-from mesos_actor.actors.access.visibility import Viewer
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import after_commit, recovers
-from mesos_actor.actors.conditions import Conditions
-from mesos_actor.actors.master_parts.inspection import explanations, queries
-from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.proposals import Operation
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.principal_limits import frameworks_of_team
-from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
-from mesos_actor.protocol.messages.clients import Instruct, Query, SetRoleWeight
-from mesos_actor.protocol.messages.containers import ReportCondition
-from mesos_actor.protocol.messages.registry import Committed, SetWeight, WeightRecord
-from mesos_actor.protocol.messages.scheduler import Instruction, InstructionDone, OperationResult
-from mesos_actor.protocol.senders import Sender
+from ...protocol.ids import Address, FrameworkId, OperationId
+from ...protocol.messages.clients import Instruct, Query, SetRoleWeight
+from ...protocol.messages.containers import ReportCondition
+from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
+from ...protocol.messages.scheduler import Instruction, InstructionDone, OperationResult
+from ...protocol.senders import Sender
+from ..access.authorizer import is_control, is_read
+from ..access.visibility import Viewer
+from ..actor import Context, handles
+from ..composition import after_commit, recovers
+from ..conditions import Conditions
+from ..sharing.principal_limits import frameworks_of_team
+from .inspection import explanations, queries
+from .membership.agent_failures import AgentFailures
+from .offers import Offers
+from .proposals import Operation
+from .registry_client import RegistryClient, request_of
+from .sessions import Sessions
+from .tables.entries import FrameworkEntry
+from .tables.term_tables import TermTables
 
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""

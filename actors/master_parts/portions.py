@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, Literal, TypeVar
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Node
+from ...protocol.ids import AgentId, FrameworkId, Node
+from ..actor import Context
+from ..composition import timer
+from .tables.term_tables import TermTables
 
 R = TypeVar("R")
 

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections import Counter, deque
 
-from mesos_actor.actors.master_parts.reconciliation import MAX_QUESTIONS
-from mesos_actor.protocol.decoded_size import decoded_bytes
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Reconcile
-from mesos_actor.protocol.messages.values import Launch
+from ...protocol.decoded_size import decoded_bytes
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.base import Message
+from ...protocol.messages.scheduler import Reconcile
+from ...protocol.messages.values import Launch
+from .reconciliation import MAX_QUESTIONS
 
 MAX_WAITING = 10_000
 """Messages of one framework that may wait; one more is refused as `full`."""

@@ -11,11 +11,11 @@ from collections.abc import Hashable, Sequence
 
 import msgspec
 
-from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.registry import AppendAudit, Command
-from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from ...protocol.ids import Address, Node, OperationId, Principal, node_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.registry import AppendAudit, Command
+from ...protocol.messages.scheduler import Teardown
+from ...protocol.ownership import LOCAL, TRUSTED
 
 MAX_REQUESTS = 16
 """Limit on requests waiting for one operation. Beyond it the oldest is dropped, and its sender retries. Teardowns go

@@ -12,13 +12,13 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.actors.task_history import EVICTIONS
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, TaskId, UpdateId
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import Reason, Source, TaskState
+from ...protocol.access import Access
+from ...protocol.ids import AgentId, FrameworkId, Principal, TaskId, UpdateId
+from ...protocol.messages.values import Status
+from ...protocol.task_state import Reason, Source, TaskState
+from ..task_history import EVICTIONS
+from .tables.cluster_state import ClusterState
+from .tables.entries import FrameworkEntry, TaskEntry
 
 MAX_QUESTIONS = 100_000
 """Limit on tasks per framework that wait for explicit reconciliation; further requests are refused."""

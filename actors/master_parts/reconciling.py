@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.scheduler import (
+from ...protocol.ids import Address
+from ...protocol.messages.scheduler import (
     Reconcile,
     Update,
 )
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL
+from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL
+from ..actor import Context, handles
+from ..composition import timer
+from .sessions import Sessions
+from .tables.entries import FrameworkEntry
+from .tables.term_tables import TermTables
 
 ANSWERS_PER_TURN = 100
 """Reconciliation answers sent in one turn; the rest follow in the next."""

@@ -9,13 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Hashable
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.composition import Composition, after_commit, timer
-from mesos_actor.actors.master_parts.proposals import Operation, Pending, Request
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.metrics.series import Histogram
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.ids import (
+from ...protocol.ids import (
     Address,
     AgentId,
     FrameworkId,
@@ -23,8 +17,8 @@ from mesos_actor.protocol.ids import (
     Principal,
     local,
 )
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.registry import (
+from ...protocol.messages.base import Message
+from ...protocol.messages.registry import (
     AgentRecord,
     AppendAudit,
     ClusterRecords,
@@ -36,9 +30,15 @@ from mesos_actor.protocol.messages.registry import (
     Propose,
     read_key,
 )
-from mesos_actor.protocol.messages.scheduler import OperationResult
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.scheduler import OperationResult
+from ...protocol.ownership import LOCAL
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import Composition, after_commit, timer
+from ..metrics.series import Histogram
+from ..settings import MasterSettings
+from .proposals import Operation, Pending, Request
+from .tables.term_tables import TermTables
 
 REGISTRY = local("registry")
 COLLECT_INTERVAL_US = 3_600 * SECOND_US

@@ -8,23 +8,23 @@ from __future__ import annotations
 from collections.abc import Hashable
 from itertools import islice
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import after_commit, after_refusal
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.operators import Operators
-from mesos_actor.actors.master_parts.portions import PortionedWork, Portions
-from mesos_actor.actors.master_parts.proposals import Operation, Request
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import Address, FrameworkId
-from mesos_actor.protocol.messages.agents import ShutdownFramework
-from mesos_actor.protocol.messages.bounds import MAX_OUTCOME_BYTES
-from mesos_actor.protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, RemoveFramework
-from mesos_actor.protocol.messages.scheduler import OperationResult, Refused, Subscribe, Teardown
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from ...protocol.ids import Address, FrameworkId
+from ...protocol.messages.agents import ShutdownFramework
+from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
+from ...protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, RemoveFramework
+from ...protocol.messages.scheduler import OperationResult, Refused, Subscribe, Teardown
+from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL, Reason, TaskState
+from ..actor import Context, handles
+from ..composition import after_commit, after_refusal
+from .offers import Offers
+from .operators import Operators
+from .portions import PortionedWork, Portions
+from .proposals import Operation, Request
+from .registry_client import RegistryClient, request_of
+from .sessions import Sessions
+from .tables.entries import FrameworkEntry
+from .tables.term_tables import TermTables
 
 
 def unknown_subject(request: Request, framework_id: FrameworkId) -> Hashable:

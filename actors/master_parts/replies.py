@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.protocol.ids import Address, OperationId, Term
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
-from mesos_actor.protocol.ownership import TRUSTED
+from ...protocol.ids import Address, OperationId, Term
+from ...protocol.messages.base import Message
+from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
+from ...protocol.ownership import TRUSTED
+from ..actor import Context
 
 
 class Replies:

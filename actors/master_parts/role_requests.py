@@ -5,16 +5,16 @@ Source: Mesos src/master/master.cpp `revive`, `suppress`.
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.sites import constraints_error
-from mesos_actor.actors.sharing.team_bounds import take_demand_room
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.scheduler import OperationResult, RequestDemand, Revive, Suppress
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation import rules as validation
+from ...protocol.ids import Address
+from ...protocol.messages.scheduler import OperationResult, RequestDemand, Revive, Suppress
+from ...protocol.senders import Sender
+from ...protocol.validation import rules as validation
+from ..actor import Context, handles
+from ..sharing.sites import constraints_error
+from ..sharing.team_bounds import take_demand_room
+from .offers import Offers
+from .tables.entries import FrameworkEntry
+from .tables.term_tables import TermTables
 
 
 class RoleRequests:

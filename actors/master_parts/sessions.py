@@ -7,17 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.portions import PortionedWork
-from mesos_actor.actors.master_parts.postponed import Postponed
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import Address, FrameworkId, actor_of
-from mesos_actor.protocol.messages.agents import Ping
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.operations import AcknowledgeOperation, ReconcileOperations
-from mesos_actor.protocol.messages.scheduler import (
+from ...protocol.ids import Address, FrameworkId, actor_of
+from ...protocol.messages.agents import Ping
+from ...protocol.messages.base import Message
+from ...protocol.messages.operations import AcknowledgeOperation, ReconcileOperations
+from ...protocol.messages.scheduler import (
     Accept,
     AcceptGang,
     Acknowledge,
@@ -36,9 +30,15 @@ from mesos_actor.protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.values import Status
+from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
+from ...protocol.senders import Sender
+from ..actor import Context, handles
+from ..composition import timer
+from .portions import PortionedWork
+from .postponed import Postponed
+from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from .tables.term_tables import TermTables
 
 FrameworkMessage = (
     Accept

@@ -2,17 +2,8 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.master_parts.inspection.event_journal import UNFINISHED
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.task_updates import TaskUpdates
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.problems.quarantine import Quarantine
-from mesos_actor.actors.sharing.relay_budget import RelayBudget
-from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
-from mesos_actor.protocol.messages.scheduler import (
+from ...protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
+from ...protocol.messages.scheduler import (
     Acknowledge,
     ExecutorLost,
     FromExecutor,
@@ -20,10 +11,19 @@ from mesos_actor.protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.protocol.validation import rules as validation
+from ...protocol.messages.values import Status
+from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.validation import rules as validation
+from ..actor import Context, handles
+from ..problems.quarantine import Quarantine
+from ..sharing.relay_budget import RelayBudget
+from .inspection.event_journal import UNFINISHED
+from .offers import Offers
+from .sessions import Sessions
+from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from .tables.task_updates import TaskUpdates
+from .tables.term_tables import TermTables
 
 _REPORTED = {state.value: state for state in sorted(validation.REPORTED_STATES)}
 

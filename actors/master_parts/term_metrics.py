@@ -7,15 +7,15 @@ from collections.abc import Callable, Sequence
 from heapq import nsmallest
 from typing import Protocol, runtime_checkable
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.master_parts.registry_client import RegistryClient
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.metric_names import MESSAGE_METRICS, RELAY_METRICS
-from mesos_actor.actors.metrics.series import Histogram, Metrics, series
-from mesos_actor.protocol.ids import Address, FrameworkId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.watching import MeasureTerm, TermMeasured
-from mesos_actor.protocol.senders import Sender
+from ...protocol.ids import Address, FrameworkId
+from ...protocol.messages.base import Message
+from ...protocol.messages.watching import MeasureTerm, TermMeasured
+from ...protocol.senders import Sender
+from ..actor import Context, handles
+from ..metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
+from ..metrics.series import Histogram, Metrics, series
+from .registry_client import RegistryClient
+from .tables.term_tables import TermTables
 
 QUANTILES = {"min": 0, "p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999, "p9999": 0.9999, "max": 1}
 MAX_ROLES = 1_000
@@ -42,7 +42,7 @@ class TermMetrics:
         self._valid = tables.valid
         self._term = tables.term.number
         self.measure_more: Callable[[Context], tuple[Metrics, FrameworkCounts]] = lambda _ctx: ({}, ())
-        """Set by a master that counts more (actors/metrics/metered_master.py)."""
+        """Set by a master that counts more (features/gateway/metrics/metered_master.py)."""
         self.received: defaultdict[type[Message], int] = defaultdict(int)
         """The number of messages of each type, including refused ones."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context
+from ..actor import Context
 
 
 class Timers:

@@ -6,8 +6,8 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
 
-from mesos_actor.actors.metrics.families import FAMILIES, PREFIX
-from mesos_actor.protocol.resources.bundle import MILLI, Resources
+from ...protocol.resources.bundle import MILLI, Resources
+from .families import FAMILIES, PREFIX
 
 Metrics = dict[str, float]
 """Values by name. A name is one of Apache Mesos, or a result of `series`."""

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import asdict
 
-from mesos_actor.actors.master_parts.inspection.queries import Candidate, Row, Sources, View, number_place
-from mesos_actor.actors.master_parts.inspection.status import status_row
-from mesos_actor.actors.problems.of_frameworks import of_framework
-from mesos_actor.actors.problems.of_hosts import of_agents, of_masters
-from mesos_actor.actors.problems.of_suspects import of_suspects
-from mesos_actor.actors.problems.problem import Problem, command, counted
-from mesos_actor.protocol.ids import FrameworkId
+from ...protocol.ids import FrameworkId
+from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place
+from ..master_parts.inspection.status import status_row
+from .of_frameworks import of_framework
+from .of_hosts import of_agents, of_masters
+from .of_suspects import of_suspects
+from .problem import Problem, command, counted
 
 MAX_IN_STATUS = 20
 """Problems in the row of `status`; its `problem_count` has the total."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.master_parts.membership.agent_conditions import lasting
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.problems.problem import Problem, Severity, command, counted, sentence
-from mesos_actor.protocol.ids import TaskId
-from mesos_actor.protocol.messages.progress import Fault, FaultKind, Progress
+from ...protocol.ids import TaskId
+from ...protocol.messages.progress import Fault, FaultKind, Progress
+from ..actor import SECOND_US
+from ..master_parts.membership.agent_conditions import lasting
+from ..master_parts.tables.entries import FrameworkEntry
+from .problem import Problem, Severity, command, counted, sentence
 
 AWAY_GRACE_US = 5 * SECOND_US
 """After a change of leader, schedulers reconnect within this time."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.master_parts.inspection.queries import View
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.problems.problem import Problem, command, counted, named, sentence
-from mesos_actor.protocol.ids import node_of
-from mesos_actor.protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
-from mesos_actor.protocol.messages.values import Condition
+from ...protocol.ids import node_of
+from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
+from ...protocol.messages.values import Condition
+from ..actor import SECOND_US
+from ..master_parts.inspection.queries import View
+from ..master_parts.tables.entries import AgentEntry
+from .problem import Problem, command, counted, named, sentence
 
 AWAY_GRACE_US = 5 * SECOND_US
 """An agent that restarts, or looks for a new leader, is back within this time."""

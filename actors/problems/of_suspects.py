@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.master_parts.inspection.queries import View
-from mesos_actor.actors.master_parts.membership.agent_conditions import lasting
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.problems.problem import MAX_NAMED, Problem, command
-from mesos_actor.actors.problems.suspects import Suspect
+from ..actor import SECOND_US
+from ..master_parts.inspection.queries import View
+from ..master_parts.membership.agent_conditions import lasting
+from ..master_parts.tables.entries import AgentEntry
+from .problem import MAX_NAMED, Problem, command
+from .suspects import Suspect
 
 SUSPICIOUS_FRAMEWORKS = 3
 """A streak with tasks of this many frameworks is reported even without a comparison, which short batches never give."""

@@ -12,12 +12,15 @@ from collections import Counter, deque
 from dataclasses import dataclass, field
 from itertools import islice
 
-from mesos_actor.actors.actor import SECOND_US, Context
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.problems.suspects import (
+from ...protocol.ids import AgentId, FrameworkId
+from ...protocol.messages.values import Condition
+from ..actor import SECOND_US, Context
+from ..composition import timer
+from ..master_parts.offers import Offers
+from ..master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..master_parts.tables.term_tables import TermTables
+from ..settings import MasterSettings
+from .suspects import (
     MAX_STREAK,
     Blame,
     Failure,
@@ -28,9 +31,6 @@ from mesos_actor.actors.problems.suspects import (
     successes,
     worked,
 )
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.ids import AgentId, FrameworkId
-from mesos_actor.protocol.messages.values import Condition
 
 CONDITION = "quarantine"
 JUDGE_INTERVAL_US = 250_000

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.messages.progress import Progress, ReportProgress
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.progress import Progress, ReportProgress
+from ...protocol.senders import Sender
+from ..actor import Context, handles
+from ..master_parts.tables.entries import FrameworkEntry
+from ..master_parts.tables.term_tables import TermTables
 
 
 class ProgressReports:

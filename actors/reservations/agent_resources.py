@@ -11,18 +11,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.agent_parts.registration import Registration
-from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.conditions import Conditions
-from mesos_actor.actors.reservations.ledger import remembered
-from mesos_actor.actors.reservations.volume_sizes import VOLUMES, VolumeSizes
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.operations import (
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.operations import (
     AcknowledgeOperation,
     ApplyOperations,
     BoundVolume,
@@ -33,11 +25,19 @@ from mesos_actor.protocol.messages.operations import (
     VolumeDirectory,
     VolumeTended,
 )
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.resources.bundle import Resource
-from mesos_actor.protocol.resources.operations import apply, as_declared, checkpointed
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation.mounts import mounts_of
+from ...protocol.messages.values import Task
+from ...protocol.resources.bundle import Resource
+from ...protocol.resources.operations import apply, as_declared, checkpointed
+from ...protocol.senders import Sender
+from ...protocol.validation.mounts import mounts_of
+from ..actor import SECOND_US, Context, handles
+from ..agent_parts.registration import Registration
+from ..agent_parts.workload import Executor, HostedFramework, Workload
+from ..composition import timer
+from ..conditions import Conditions
+from ..settings import AgentSettings
+from .ledger import remembered
+from .volume_sizes import VOLUMES, VolumeSizes
 
 RESOURCES_KEY = "resources"
 RETRY_US = 10 * SECOND_US

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.resources.bundle import MILLI, Resource, Resources
-from mesos_actor.protocol.resources.text import scalar_text
-from mesos_actor.protocol.validation.quotas import lineage
+from ...protocol.ids import Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import MILLI, Resource, Resources
+from ...protocol.resources.text import scalar_text
+from ...protocol.validation.quotas import lineage
+from ..actor import SECOND_US
+from ..master_parts.tables.cluster_state import ClusterState
+from ..master_parts.tables.entries import AgentEntry
 
 RECOUNT_US = SECOND_US
 """The cluster's resources are added up at most this often; reservations in between are added to the sums."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.operations import OperationStatus
-from mesos_actor.protocol.resources.bundle import Resources
+from ...protocol.ids import Address
+from ...protocol.messages.operations import OperationStatus
+from ...protocol.resources.bundle import Resources
 
 
 class Pending(msgspec.Struct):

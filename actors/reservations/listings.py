@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from mesos_actor.actors.master_parts.inspection.queries import Candidate, Row, View, amounts
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.reservations.rules import users_of
-from mesos_actor.protocol.ids import id_number
-from mesos_actor.protocol.messages.registry import AgentRecord
-from mesos_actor.protocol.resources.bundle import Resource, Resources
-from mesos_actor.protocol.resources.details import NO_DETAILS
-from mesos_actor.protocol.resources.entry import json_of
+from ...protocol.ids import id_number
+from ...protocol.messages.registry import AgentRecord
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.details import NO_DETAILS
+from ...protocol.resources.entry import json_of
+from ..master_parts.inspection.queries import Candidate, Row, View, amounts
+from ..master_parts.tables.entries import AgentEntry
+from .rules import users_of
 
 MAX_USERS = 100
 """Tasks named in the row of a shared volume."""

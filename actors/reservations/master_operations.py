@@ -13,20 +13,12 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.reservations import rules
-from mesos_actor.actors.reservations.fair_share import ReservationLimit
-from mesos_actor.actors.reservations.ledger import Ledger, Pending, remembered
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role
-from mesos_actor.protocol.messages.agents import Ping, RegisterAgent
-from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS
-from mesos_actor.protocol.messages.capabilities import OPERATIONS_CAPABILITY
-from mesos_actor.protocol.messages.operations import (
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, AgentId, OperationId, Principal, Role
+from ...protocol.messages.agents import Ping, RegisterAgent
+from ...protocol.messages.bounds import MAX_NAME_CHARS
+from ...protocol.messages.capabilities import OPERATIONS_CAPABILITY
+from ...protocol.messages.operations import (
     AcknowledgeOperation,
     ApplyOperations,
     ChangeResources,
@@ -35,10 +27,18 @@ from mesos_actor.protocol.messages.operations import (
     ReconcileOperations,
     ResourceState,
 )
-from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import ResourceOperation, apply, redacted
-from mesos_actor.protocol.senders import Sender
+from ...protocol.messages.scheduler import OperationResult, Refused
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.operations import ResourceOperation, apply, redacted
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..master_parts.offers import Offers
+from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
+from ..master_parts.tables.term_tables import TermTables
+from . import rules
+from .fair_share import ReservationLimit
+from .ledger import Ledger, Pending, remembered
 
 REPEAT_US = 10 * SECOND_US
 """Interval at which outcomes are repeated until acknowledged, and the time that an agent has to confirm an operation.

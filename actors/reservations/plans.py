@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.resources.bundle import Resource, Resources
-from mesos_actor.protocol.resources.details import NO_DETAILS
-from mesos_actor.protocol.resources.operations import (
+from ...protocol.errors import InvalidInput
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.details import NO_DETAILS
+from ...protocol.resources.operations import (
     ResourceOperation,
     create_volume,
     destroy_volume,
     reserve,
     unreserve,
 )
-from mesos_actor.protocol.resources.text import scalar_text
+from ...protocol.resources.text import scalar_text
 
 LABEL = "volume"
 Plan = list[ResourceOperation]

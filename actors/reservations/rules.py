@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.ids import Principal, Role
-from mesos_actor.protocol.messages.operations import BEING_MEASURED, UNMEASURED
-from mesos_actor.protocol.messages.values import FrameworkInfo, Task, VolumeMount
-from mesos_actor.protocol.ownership import may_act_for
-from mesos_actor.protocol.resources.bundle import MIB, Resource, Resources
-from mesos_actor.protocol.resources.details import NO_DETAILS
-from mesos_actor.protocol.resources.operations import ResourceOperation
-from mesos_actor.protocol.validation.mounts import shared_mounts
+from ...protocol.access import Access
+from ...protocol.ids import Principal, Role
+from ...protocol.messages.operations import BEING_MEASURED, UNMEASURED
+from ...protocol.messages.values import FrameworkInfo, Task, VolumeMount
+from ...protocol.ownership import may_act_for
+from ...protocol.resources.bundle import MIB, Resource, Resources
+from ...protocol.resources.details import NO_DETAILS
+from ...protocol.resources.operations import ResourceOperation
+from ...protocol.validation.mounts import shared_mounts
+from ..master_parts.tables.entries import AgentEntry
 
 
 def order_error(access: Access, principal: Principal, operations: Sequence[ResourceOperation]) -> str | None:

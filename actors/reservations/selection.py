@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.resources.bundle import Resource, Resources
-from mesos_actor.protocol.resources.details import NO_DETAILS
-from mesos_actor.protocol.resources.entry import common
+from ...protocol.errors import InvalidInput
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.details import NO_DETAILS
+from ...protocol.resources.entry import common
 
 
 def select(free: Resources, wanted: Resources) -> Resources:

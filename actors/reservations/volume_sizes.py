@@ -10,17 +10,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
-from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.protocol.ids import ContainerId, local
-from mesos_actor.protocol.messages.containers import KillContainer
-from mesos_actor.protocol.messages.operations import UNMEASURED, TendVolume, VolumeDirectory, VolumeTended
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Task
-from mesos_actor.protocol.resources.bundle import MIB, Resource, Resources
-from mesos_actor.protocol.validation.mounts import mounts_of
+from ...protocol.ids import ContainerId, local
+from ...protocol.messages.containers import KillContainer
+from ...protocol.messages.operations import UNMEASURED, TendVolume, VolumeDirectory, VolumeTended
+from ...protocol.messages.values import Command, ExecutorInfo, Task
+from ...protocol.resources.bundle import MIB, Resource, Resources
+from ...protocol.validation.mounts import mounts_of
+from ..actor import Context
+from ..agent_parts.launches import CONTAINERIZER
+from ..agent_parts.workload import Executor, TaskRun, Workload
+from ..composition import timer
+from ..settings import AgentSettings
 
 VOLUMES = local("volumes")
 REST_TIMER = "volume-rest:"

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.allocator.quota_book import Meter, QuotaBook
-from mesos_actor.actors.allocator.quota_rules import BY_DEFAULT
-from mesos_actor.actors.master_parts.inspection.queries import Candidate, View
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
-from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.resources.bundle import MILLI, Resources
-from mesos_actor.protocol.resources.details import REVOCABLE
-from mesos_actor.protocol.resources.text import scalar_text
-from mesos_actor.protocol.validation.quotas import lineage
+from ...protocol.ids import Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.resources.bundle import MILLI, Resources
+from ...protocol.resources.details import REVOCABLE
+from ...protocol.resources.text import scalar_text
+from ...protocol.validation.quotas import lineage
+from ..allocator.policy import policy_of
+from ..allocator.quota_book import Meter, QuotaBook
+from ..allocator.quota_rules import BY_DEFAULT
+from ..master_parts.inspection.queries import Candidate, View
+from ..master_parts.tables.cluster_state import ClusterState
+from ..master_parts.tables.offer_table import OfferTable
 
 Holding = tuple[str, Resources]
 """A role, and resources that it holds."""

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from collections import deque
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.allocator.claims import Claim
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.master_parts.kills import Kills
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
-from mesos_actor.actors.sharing.sites import has_not_ended, is_ending, tasks_of
-from mesos_actor.actors.sharing.victims import Holding, Need
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.agents import ShutdownExecutor
-from mesos_actor.protocol.ownership import PREEMPTION
+from ...protocol.ids import AgentId
+from ...protocol.messages.agents import ShutdownExecutor
+from ...protocol.ownership import PREEMPTION
+from ..actor import Context
+from ..allocator.agent_pool import AgentPool
+from ..allocator.claims import Claim
+from ..allocator.nodes import RoleMember
+from ..allocator.state import AllocatorState
+from ..master_parts.kills import Kills
+from ..master_parts.offers import Offers
+from ..master_parts.tables.entries import ExecutorEntry, TaskEntry
+from ..master_parts.tables.term_tables import TermTables
+from .repeated_victims import RepeatedVictims
+from .sites import has_not_ended, is_ending, tasks_of
+from .victims import Holding, Need
 
 VICTIMS_PER_PASS = 2_000
 """The victims of one effort that a pass asks to end. More would delay the leader's heartbeats."""

@@ -6,17 +6,17 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.master_parts.launches import Launches
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.offer_table import offers_error
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.gang_ranks import with_ranks
-from mesos_actor.protocol.ids import host_of
-from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import Reason, TaskState
+from ...protocol.ids import host_of
+from ...protocol.messages.bounds import MAX_GANG_TASKS
+from ...protocol.messages.scheduler import Accept, AcceptGang
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, TaskState
+from ..actor import Context, handles
+from ..master_parts.launches import Launches
+from ..master_parts.tables.entries import FrameworkEntry
+from ..master_parts.tables.offer_table import offers_error
+from ..master_parts.tables.term_tables import TermTables
+from .gang_ranks import with_ranks
 
 
 class GangLaunches:

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.messages.scheduler import Accept
-from mesos_actor.protocol.messages.values import Launch, Task
+from ...protocol import environment
+from ...protocol.messages.scheduler import Accept
+from ...protocol.messages.values import Launch, Task
 
 MAX_ADDED_BYTES = 4 << 20
 """The lists of addresses in all tasks for one agent, which must fit in a message."""

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.allocator.agent_pool import NOTHING
-from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.consumption import in_offers
-from mesos_actor.protocol.ids import AgentId, OfferId
-from mesos_actor.protocol.messages.values import Offer
-from mesos_actor.protocol.resources.bundle import Resources
+from ...protocol.ids import AgentId, OfferId
+from ...protocol.messages.values import Offer
+from ...protocol.resources.bundle import Resources
+from ..actor import Context
+from ..allocator.agent_pool import NOTHING
+from ..allocator.policy import policy_of
+from ..allocator.state import AllocatorState
+from ..master_parts.tables.offer_table import Outstanding
+from ..master_parts.tables.term_tables import TermTables
+from .consumption import in_offers
 
 CHECK_US = 100_000
 """Interval of the timer `idle-offers`, while a team goes last."""

@@ -20,25 +20,25 @@ from functools import partial
 from itertools import islice
 from operator import itemgetter
 
-from mesos_actor.actors.actor import SECOND_US, Context
-from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.allocator.claims import Claim
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.quota_book import Meter
-from mesos_actor.actors.allocator.run import starving_clients
-from mesos_actor.actors.allocator.state import AllocatorState, PriorityRanges
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.kills import Kills
-from mesos_actor.actors.master_parts.offers import CLAIMS_PASS_US, Offers
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.consumption import in_offers
-from mesos_actor.actors.sharing.efforts import Effort, Evictions, Owner
-from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
-from mesos_actor.actors.sharing.sites import Sites
-from mesos_actor.actors.sharing.turns import WORK_PER_TURN, ClaimQueue, WorkTurns
-from mesos_actor.actors.sharing.unplaceable import unplaceable_clients
-from mesos_actor.actors.sharing.victims import Need, Planner, Site
+from ..actor import SECOND_US, Context
+from ..allocator.agent_pool import AgentPool
+from ..allocator.claims import Claim
+from ..allocator.nodes import RoleMember
+from ..allocator.quota_book import Meter
+from ..allocator.run import starving_clients
+from ..allocator.state import AllocatorState, PriorityRanges
+from ..allocator.vectors import Vector
+from ..composition import timer
+from ..master_parts.kills import Kills
+from ..master_parts.offers import CLAIMS_PASS_US, Offers
+from ..master_parts.tables.term_tables import TermTables
+from .consumption import in_offers
+from .efforts import Effort, Evictions, Owner
+from .repeated_victims import RepeatedVictims
+from .sites import Sites
+from .turns import WORK_PER_TURN, ClaimQueue, WorkTurns
+from .unplaceable import unplaceable_clients
+from .victims import Need, Planner, Site
 
 WORK_PER_GANG_TASK = 40
 """By how much the plan for a gang may exceed the work of a turn, for each of its tasks: it cannot be continued."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.ownership import TRUSTED
+from ...protocol.ids import Principal
+from ...protocol.ownership import TRUSTED
+from ..allocator.interface import Allocation
+from ..master_parts.tables.cluster_state import ClusterState
+from ..master_parts.tables.entries import FrameworkEntry
+from ..master_parts.tables.offer_table import OfferTable
 
 NO_LIMIT = 1 << 62
 

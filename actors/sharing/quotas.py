@@ -7,21 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.allocator.quota_book import NO_DEFAULT_LIMIT, DefaultLimit
-from mesos_actor.actors.composition import after_commit, recovers, timer
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.proposals import Operation
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.sharing.consumption import capacity, consumed
-from mesos_actor.protocol.ids import Address, Role
-from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-from mesos_actor.protocol.messages.registry import Committed, QuotaRecord, SetQuotas, read_key
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.validation.quotas import (
+from ...protocol.ids import Address, Role
+from ...protocol.messages.quotas import Quota, UpdateQuotas
+from ...protocol.messages.registry import Committed, QuotaRecord, SetQuotas, read_key
+from ...protocol.senders import Sender
+from ...protocol.validation.quotas import (
     INVALID,
     amounts_text,
     excess,
@@ -30,6 +20,16 @@ from mesos_actor.protocol.validation.quotas import (
     update_error,
     updated,
 )
+from ..actor import Context, handles
+from ..allocator.policy import policy_of
+from ..allocator.quota_book import NO_DEFAULT_LIMIT, DefaultLimit
+from ..composition import after_commit, recovers, timer
+from ..master_parts.offers import Offers
+from ..master_parts.proposals import Operation
+from ..master_parts.registry_client import RegistryClient, request_of
+from ..master_parts.tables.term_tables import TermTables
+from ..settings import MasterSettings
+from .consumption import capacity, consumed
 
 RECOVERY_CHECK_US = 50_000
 """Interval at which a new leader checks whether all agents have reported their tasks."""

@@ -5,8 +5,8 @@ They share the link between master and agent with all teams' launches and update
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.protocol.access import Access
+from ...protocol.access import Access
+from ..actor import SECOND_US
 
 BYTES_PER_S = 8 << 20
 BURST_US = 2 * SECOND_US

@@ -15,9 +15,9 @@ from collections.abc import Hashable, Iterable, Mapping
 from itertools import takewhile
 from typing import NamedTuple
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.protocol.ids import FrameworkId, is_sidecar
+from ...protocol.ids import FrameworkId, is_sidecar
+from ..actor import SECOND_US
+from ..master_parts.tables.entries import FrameworkEntry, TaskEntry
 
 MIN_PROTECTION_US = 10 * SECOND_US
 MAX_UNREPLACED = 10_000

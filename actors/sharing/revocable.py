@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.protocol.resources.bundle import Resources, total
+from ...protocol.resources.bundle import Resources, total
+from ..actor import Context
+from ..master_parts.offers import Offers
+from ..master_parts.tables.entries import AgentEntry
 
 
 def set_revocable(ctx: Context, offers: Offers, agent: AgentEntry, estimate: Resources) -> None:

@@ -6,21 +6,21 @@ from collections import Counter
 from collections.abc import Container, Hashable, Sequence
 from operator import attrgetter
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.schedulers.constraints import first_unmet, is_one_per_agent, parse_constraint
-from mesos_actor.actors.sharing.repeated_victims import RepeatedVictims
-from mesos_actor.actors.sharing.victims import Holding, Site
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
-from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
-from mesos_actor.protocol.messages.values import Demand, Offer
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
+from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
+from ...protocol.messages.values import Demand, Offer
+from ...protocol.resources.bundle import Resources
+from ...protocol.task_state import TaskState
+from ..allocator.agent_pool import AgentPool
+from ..allocator.nodes import RoleMember
+from ..allocator.state import AllocatorState
+from ..allocator.vectors import Vector
+from ..constraints import first_unmet, is_one_per_agent, parse_constraint
+from ..master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
+from ..master_parts.tables.term_tables import TermTables
+from .repeated_victims import RepeatedVictims
+from .victims import Holding, Site
 
 KIND_LABEL = "mesos-actor/kind"
 

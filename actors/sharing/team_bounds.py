@@ -9,15 +9,15 @@ from collections.abc import Container, Iterable, Sequence
 
 import msgspec
 
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.sharing.principal_limits import frameworks_of_team
-from mesos_actor.protocol.ids import ExecutorId, Principal, Role
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Task
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.rules import MAX_ROLE_DEPTH
+from ...protocol.ids import ExecutorId, Principal, Role
+from ...protocol.messages.values import Demand, FrameworkInfo, Task
+from ...protocol.ownership import TRUSTED
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import Resources
+from ...protocol.validation.rules import MAX_ROLE_DEPTH
+from ..master_parts.tables.cluster_state import ClusterState
+from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
+from .principal_limits import frameworks_of_team
 
 MAX_EXTRA_LEVELS = 5_000
 """Levels of roles in a team's frameworks, beyond MAX_ROLE_DEPTH in each. Each level is a node in the allocator."""

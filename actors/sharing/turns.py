@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.state import AllocatorState
+from ..allocator.agent_pool import AgentPool
+from ..allocator.nodes import RoleMember
+from ..allocator.state import AllocatorState
 
 WORK_PER_TURN = 5_000
 """Demands, agents and tasks that one team's plans examine in a pass. After as much, a pass begins no more turns."""

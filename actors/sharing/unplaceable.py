@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.actors.sharing.sites import Sites
-from mesos_actor.protocol.messages.values import Demand
+from ...protocol.messages.values import Demand
+from ..allocator.nodes import RoleMember
+from ..allocator.state import AllocatorState
+from ..allocator.vectors import Vector
+from .sites import Sites
 
 MAX_WORK = 20_000
 """Agents and constraints that one search examines, in equal parts for the teams. Other demand counts as placeable."""

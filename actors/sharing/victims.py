@@ -19,14 +19,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import add, gt, itemgetter, sub
 from typing import NamedTuple
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.quota_book import Account, Meter
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.actors.master_parts.tables.entries import ExecutorEntry, TaskEntry
-from mesos_actor.protocol.ids import OfferId
-from mesos_actor.protocol.messages.values import Demand
+from ...protocol.ids import OfferId
+from ...protocol.messages.values import Demand
+from ..allocator.agent_pool import AgentPool
+from ..allocator.nodes import RoleMember
+from ..allocator.quota_book import Account, Meter
+from ..allocator.state import AllocatorState
+from ..allocator.vectors import Vector
+from ..master_parts.tables.entries import ExecutorEntry, TaskEntry
 
 STREAK_PER_VICTIM = 4
 """After each so many victims in a row, a plan tries one more at once. One at a time, thousands of small tasks would

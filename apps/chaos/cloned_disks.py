@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from mesos_actor.apps.chaos.processes import ManagedProcess
+from .processes import ManagedProcess
 
 ENDING = "-copy"
 

@@ -7,10 +7,9 @@ import random
 import time
 from collections import Counter
 
-from mesos_actor.apps.chaos.processes import Trouble
-from mesos_actor.protocol.errors import InvalidInput, Unavailable
-from mesos_actor.protocol.messages.clients import Order
-from mesos_actor.protocol.messages.hosts import (
+from ...protocol.errors import InvalidInput, Unavailable
+from ...protocol.messages.clients import Order
+from ...protocol.messages.hosts import (
     ChangeMaintenance,
     CordonAgent,
     Drain,
@@ -18,8 +17,9 @@ from mesos_actor.protocol.messages.hosts import (
     MaintenanceWindow,
     UncordonAgent,
 )
-from mesos_actor.protocol.messages.values import Unavailability
-from mesos_actor.runtime.client import Client, Row, new_id
+from ...protocol.messages.values import Unavailability
+from ...runtime.client import Client, Row, new_id
+from .processes import Trouble
 
 HOLD_S = (0.5, 5.0)
 RETRY_S = 0.2

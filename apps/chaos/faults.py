@@ -17,12 +17,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from mesos_actor.apps.chaos import bit_rot as rot
-from mesos_actor.apps.chaos import cloned_disks as copies
-from mesos_actor.apps.chaos import hosts
-from mesos_actor.apps.chaos.leads import Leads
-from mesos_actor.apps.chaos.processes import Kind, ManagedProcess, Trouble
-from mesos_actor.runtime.local_processes import LOOK_AGAIN_S
+from ...runtime.local_processes import LOOK_AGAIN_S
+from . import bit_rot as rot
+from . import cloned_disks as copies
+from . import hosts
+from .leads import Leads
+from .processes import Kind, ManagedProcess, Trouble
 
 AWAY_S = (0.2, 3.0)
 """Between kill -9 and the next start."""

@@ -16,18 +16,18 @@ from pathlib import Path
 
 import zmq
 
-from mesos_actor.protocol.ids import FrameworkId, Node, OperationId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Query
-from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.transport.codec import (
+from ...protocol.ids import FrameworkId, Node, OperationId
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import Query
+from ...protocol.messages.scheduler import Teardown
+from ...transport.codec import (
     FRAME_TARGET_MESSAGES,
     MAX_FRAME_BYTES,
     MAX_FRAME_MESSAGES,
     Batch,
     encode_header,
 )
-from mesos_actor.transport.security import Keys, create_client_key, load_keys
+from ...transport.security import Keys, create_client_key, load_keys
 
 CONNECTION_S = 1.0
 SEND_LIMIT_MS = 200

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from mesos_actor.protocol.errors import InvalidInput
+from ...protocol.errors import InvalidInput
 
 NETWORK = "10.213.0."
 """Seen inside the run's own namespace only."""

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.apps.chaos.ledger import NEVER_RAN, RAN_DIRECTORY, STATE_ONLY, TaskRecord, Told, exit_status, parts
-from mesos_actor.apps.chaos.load import FLAKY_STATUS, History
-from mesos_actor.protocol.task_state import TaskState
+from ...protocol.task_state import TaskState
+from .ledger import NEVER_RAN, RAN_DIRECTORY, STATE_ONLY, TaskRecord, Told, exit_status, parts
+from .load import FLAKY_STATUS, History
 
 Runs = Callable[[str], int]
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.actors.framework import Framework, command_task
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.values import Offer, Status, Task
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal
+from ...actors.framework import Framework, command_task
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.values import Offer, Status, Task
+from ...protocol.resources.bundle import Resources
+from ...protocol.task_state import Reason, TaskState, is_terminal
 
 STOP_FILE = "stop"
 """When this file appears, frameworks launch nothing new and exit once all tasks have ended."""

@@ -14,12 +14,15 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.actors.schedulers.batch import OUTCOME, Batch
-from mesos_actor.actors.schedulers.batch_order import Kept
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.service_copies import Copy
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
-from mesos_actor.apps.chaos.ledger import (
+from ...features.jobs.batch.order import Kept
+from ...features.jobs.batch.scheduler import OUTCOME, Batch
+from ...features.jobs.service.copies import Copy
+from ...features.jobs.service.scheduler import Service
+from ...features.jobs.specs.jobs import batch_spec, service_spec
+from ...protocol.errors import PeerError
+from ...protocol.messages.values import Status
+from ...runtime.session import run
+from .ledger import (
     LOOK_S,
     RAN_DIRECTORY,
     STOP_FILE,
@@ -29,9 +32,6 @@ from mesos_actor.apps.chaos.ledger import (
     encode_record,
     told_of,
 )
-from mesos_actor.protocol.errors import PeerError
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.runtime.session import run
 
 FLAKY_EVERY = 5
 """One instance in this many fails its first attempt."""

@@ -6,14 +6,14 @@ import json
 from collections import Counter
 from collections.abc import Iterable
 
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.task_state import TaskState, is_terminal
-from mesos_actor.raft.backup import decode_backup, digest
-from mesos_actor.runtime.client import Client
-from mesos_actor.runtime.credentials import credentials
-from mesos_actor.runtime.local_processes import read_process
-from mesos_actor.runtime.registry_client import describe, leader_of, read_registry
+from ...protocol import environment
+from ...protocol.errors import MesosActorError
+from ...protocol.task_state import TaskState, is_terminal
+from ...raft.backup import decode_backup, digest
+from ...runtime.client import Client
+from ...runtime.credentials import credentials
+from ...runtime.local_processes import read_process
+from ...runtime.registry_client import describe, leader_of, read_registry
 
 SHOWN_TASKS = 10
 

@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Literal
 
-from mesos_actor.protocol.errors import Unavailable
-from mesos_actor.runtime.local_processes import LOOK_AGAIN_S, START_LIMIT_S, LocalProcess, read_process
+from ...protocol.errors import Unavailable
+from ...runtime.local_processes import LOOK_AGAIN_S, START_LIMIT_S, LocalProcess, read_process
 
 Kind = Literal["master", "agent", "framework"]
 

@@ -11,15 +11,15 @@ from typing import Literal
 
 import msgspec
 
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.clients import SetRoleWeight
-from mesos_actor.protocol.messages.registry import WeightRecord
-from mesos_actor.raft.backup import decode_backup
-from mesos_actor.runtime.client import Client, new_id
-from mesos_actor.runtime.credentials import credentials
-from mesos_actor.runtime.registry_client import read_registry
-from mesos_actor.simulation.linearizability import Call, TooHard, contradiction
+from ...protocol.errors import MesosActorError
+from ...protocol.ids import Role
+from ...protocol.messages.clients import SetRoleWeight
+from ...protocol.messages.registry import WeightRecord
+from ...raft.backup import decode_backup
+from ...runtime.client import Client, new_id
+from ...runtime.credentials import credentials
+from ...runtime.registry_client import read_registry
+from ...simulation.linearizability import Call, TooHard, contradiction
 
 
 class Op(msgspec.Struct, frozen=True):

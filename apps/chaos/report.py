@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 import msgspec
 
-from mesos_actor.apps.chaos.faults import STOPPED_S, Fault, Faults
-from mesos_actor.apps.chaos.judge import RunVerdict
-from mesos_actor.apps.chaos.leads import Leads, doubles
-from mesos_actor.apps.chaos.registers import Op
+from .faults import STOPPED_S, Fault, Faults
+from .judge import RunVerdict
+from .leads import Leads, doubles
+from .registers import Op
 
 SHOWN = 10
 """Maximum violations printed per kind; the machine-readable report has all."""

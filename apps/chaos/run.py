@@ -16,20 +16,20 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.apps.chaos import hosts
-from mesos_actor.apps.chaos.drains import HostOperator
-from mesos_actor.apps.chaos.faults import WEIGHTS, Fault, Faults, has_history
-from mesos_actor.apps.chaos.flood import make_key
-from mesos_actor.apps.chaos.judge import judge, runs_in
-from mesos_actor.apps.chaos.leads import Leads
-from mesos_actor.apps.chaos.ledger import RAN_DIRECTORY, STOP_FILE
-from mesos_actor.apps.chaos.load import read_histories
-from mesos_actor.apps.chaos.order import disagreement, open_tasks, tasks_left
-from mesos_actor.apps.chaos.processes import Kind, ManagedProcess, Trouble
-from mesos_actor.apps.chaos.registers import Weights, register_errors
-from mesos_actor.apps.chaos.report import Findings, Report, make_report
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.runtime.local_processes import LOOK_AGAIN_S, QUICK, ClusterProcesses, free_ports
+from ...protocol.errors import InvalidInput
+from ...runtime.local_processes import LOOK_AGAIN_S, QUICK, ClusterProcesses, free_ports
+from . import hosts
+from .drains import HostOperator
+from .faults import WEIGHTS, Fault, Faults, has_history
+from .flood import make_key
+from .judge import judge, runs_in
+from .leads import Leads
+from .ledger import RAN_DIRECTORY, STOP_FILE
+from .load import read_histories
+from .order import disagreement, open_tasks, tasks_left
+from .processes import Kind, ManagedProcess, Trouble
+from .registers import Weights, register_errors
+from .report import Findings, Report, make_report
 
 FLOODER = "flood-1"
 FRAMEWORKS = ("ledger-0", "ledger-1", "batch-0", "service-0")

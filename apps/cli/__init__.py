@@ -6,7 +6,7 @@ import gc
 import os
 import sys
 
-from mesos_actor.runtime.standard_streams import OutputLost, prepare
+from ...runtime.standard_streams import OutputLost, prepare
 
 GC_AFTER = 100_000
 """New objects between two garbage collections. A start makes fewer, and nearly all of them stay in use."""
@@ -38,17 +38,17 @@ def _run(arguments: list[str]) -> None:
 
         print(f"mesos-actor {__version__}")
         return
-    from mesos_actor.runtime import progress
+    from ...runtime import progress
 
     progress.enable()
     if arguments[:1] == ["status"]:
-        from mesos_actor.apps.cli.exit_status import exit_on_error
-        from mesos_actor.apps.cli.views.status_view import TIMEOUT_S, print_status, quick_options
+        from .exit_status import exit_on_error
+        from .views.status_view import TIMEOUT_S, print_status, quick_options
 
         if options := quick_options(arguments[1:], os.environ):
             with exit_on_error():
                 print_status(*options, insecure=False, timeout_s=TIMEOUT_S, as_json=False)
             return
-    from mesos_actor.apps.cli.app import run
+    from .app import run
 
     run(arguments)

@@ -11,15 +11,15 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from mesos_actor.apps.cli.events import Since, Until, local_time, period_us
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
-from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
-from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
-from mesos_actor.protocol.messages.values import DiskRoom, FrameworkInfo
-from mesos_actor.protocol.resources.bundle import MIB
-from mesos_actor.protocol.validation.access import changed_table
+from ...protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
+from ...protocol.messages.access import AccessRule, AccessTable, ChangeAccess
+from ...protocol.messages.values import DiskRoom, FrameworkInfo
+from ...protocol.resources.bundle import MIB
+from ...protocol.validation.access import changed_table
+from ..terminal.listing import listing
+from .events import Since, Until, local_time, period_us
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, fail, note, print_rows, printable
 
 Cluster = tuple[str, str, bool, float]
 """The values of --masters, --key-dir, --insecure and --timeout."""
@@ -93,7 +93,7 @@ def register(app: typer.Typer) -> None:
 
 def _table(cluster: Cluster, needed_for: str = "") -> AccessTable:
     """The rules that this client may see. Exits if they may lack those of the principal `needed_for`."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     (row,) = query(*cluster, "access", {})
     if needed_for and row["only_of"] not in ("", needed_for):
@@ -109,7 +109,7 @@ def _print(table: AccessTable) -> None:
 
 def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
     """If the table separates several teams, name the principals and hosts that lack a limit between them."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     if not table.enforced or len({role.partition("/")[0] for rule in table.rules for role in rule.roles}) < 2:
         return
@@ -164,7 +164,7 @@ def _warn_of_shared_roles(table: AccessTable) -> None:
 
 def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run: bool) -> None:
     """Validate and send the change, print the new table, and warn of the frameworks that lose their roles."""
-    from mesos_actor.runtime.client import order, query
+    from ...runtime.client import order, query
 
     after = changed_table(before, change.rules, change.removed, change.enforced)
     frameworks = [row for row in query(*cluster, "frameworks", {}) if row["state"] != "removed"]
@@ -208,7 +208,7 @@ def set_rule(
     timeout: Timeout = 5.0,
 ) -> None:
     """Create a rule or replace the given fields of one, and enforce the table."""
-    from mesos_actor.runtime.client import new_id
+    from ...runtime.client import new_id
 
     cluster = (masters, key_dir, insecure, timeout)
     table = _table(cluster)
@@ -229,7 +229,7 @@ def remove(
     timeout: Timeout = 5.0,
 ) -> None:
     """Delete a rule. The table stays enforced, even without rules."""
-    from mesos_actor.runtime.client import new_id
+    from ...runtime.client import new_id
 
     cluster = (masters, key_dir, insecure, timeout)
     table = _table(cluster)
@@ -240,7 +240,7 @@ def remove(
 
 def off(masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0) -> None:
     """Stop enforcing the table. The rules stay, and the next `access set` enforces them again."""
-    from mesos_actor.runtime.client import new_id, order
+    from ...runtime.client import new_id, order
 
     order(masters, key_dir, insecure, timeout, ChangeAccess(new_id(), enforced=False))
     note(OFF)
@@ -309,7 +309,7 @@ def _denial(cluster: Cluster, access: Access, principal: str, action: str, subje
 
 def _framework(cluster: Cluster, subject: str) -> FrameworkInfo:
     """The framework with this id, or that of the task with this id."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     names = sorted({row["framework_id"] for row in query(*cluster, "tasks", {"task_id": subject})}) or [subject]
     if len(names) > 1:
@@ -332,7 +332,7 @@ def audit(
     timeout: Timeout = 5.0,
 ) -> None:
     """The audit log: who gave which order from where, and the answer. Without the right `audit`, only your own."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     since_us, until_us = period_us(since, until, datetime.now())
     rows = query(masters, key_dir, insecure, timeout, "audit", {"principal": principal} if principal else {})

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, note, print_rows
-from mesos_actor.apps.terminal.listing import listing
+from ..terminal.listing import listing
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, note, print_rows
 
 if TYPE_CHECKING:
-    from mesos_actor.apps.cli.submission.jobs import Connection
+    from .submission.jobs import Connection
 
 Namespace = Annotated[str, typer.Option(help="Only this namespace: its name, or the id of its framework.")]
 ACTORS = (
@@ -44,7 +44,7 @@ def list_actors(
     as_json: AsJson = False,
 ) -> None:
     """List running and recently ended actors. REASON says why one waits, or why it ended last."""
-    from mesos_actor.apps.cli.submission.jobs import Connection
+    from .submission.jobs import Connection
 
     rows = _actors(Connection(masters, key_dir, insecure, timeout), namespace)
     print_rows(rows, ACTORS, as_json, "no actors to show; spawn one from Python with mesos_actor.Cluster")
@@ -60,9 +60,9 @@ def stop(
     timeout: Timeout = 5.0,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
-    from mesos_actor.apps.cli.submission import jobs
-    from mesos_actor.protocol.errors import InvalidInput, NotFound
-    from mesos_actor.runtime.client import new_id
+    from ...protocol.errors import InvalidInput, NotFound
+    from ...runtime.client import new_id
+    from .submission import jobs
 
     cluster = jobs.Connection(masters, key_dir, insecure, timeout)
     found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]
@@ -75,7 +75,7 @@ def stop(
 
 
 def _actors(cluster: Connection, namespace: str) -> list[Row]:
-    from mesos_actor.apps.cli.submission.jobs import describe
+    from .submission.jobs import describe
 
     def name_of(job: Row) -> str:
         return str(job["name"]).removeprefix("actors-")

@@ -12,10 +12,10 @@ from typer.completion import completion_init  # type: ignore[attr-defined]
 from typer.exceptions import Abort, TyperException
 from typer.models import CommandInfo
 
-from mesos_actor.apps.cli.exit_status import Exit, exit_on_error
-from mesos_actor.apps.cli.output import fail
-from mesos_actor.apps.terminal.help_page import Commands
-from mesos_actor.protocol.errors import ConfigError
+from ...protocol.errors import ConfigError
+from ..terminal.help_page import Commands
+from .exit_status import Exit, exit_on_error
+from .output import fail
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 """Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
@@ -94,7 +94,7 @@ def _root(version: bool = typer.Option(False, "--version", "-V", help="Print the
 def _check_environment() -> None:
     """Reject misspelled variables, which could send a command to the wrong cluster. Common ones need no import."""
     if any(name.startswith("MESOS_ACTOR_") and name not in CLIENT_VARIABLES for name in os.environ):
-        from mesos_actor.apps.daemon.config import known_variables
+        from ..daemon.config import known_variables
 
         known_variables(os.environ)
 
@@ -124,14 +124,14 @@ def run(arguments: list[str]) -> None:
             fail(str(error), Exit.WRONG_USE)
     name = next(iter(arguments), "")
     if completing:
-        from mesos_actor.apps.cli.completion import typed_command
+        from .completion import typed_command
 
         name = typed_command()
     app = application(name)
     _keep_only(app, [name] if completing else arguments)
     command = typer.main.get_command(app)
     if completing:
-        from mesos_actor.apps.cli.completion import add_completion
+        from .completion import add_completion
 
         completion_init()
         add_completion(command)

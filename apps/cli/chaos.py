@@ -8,9 +8,9 @@ from typing import Annotated, Literal
 
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, whole
-from mesos_actor.apps.cli.output import note
-from mesos_actor.runtime.progress import activity
+from ...runtime.progress import activity
+from .options import AsJson, whole
+from .output import note
 
 Kind = Literal["master", "agent", "framework"]
 KINDS: dict[str, Kind] = {"masters": "master", "agents": "agent", "frameworks": "framework"}
@@ -33,7 +33,7 @@ def _kinds(text: str) -> frozenset[Kind]:
 
 
 def _duration_s(text: str) -> float:
-    from mesos_actor.actors.schedulers.task_shape import duration_ms
+    from ...features.jobs.specs.task_shape import duration_ms
 
     seconds = duration_ms(text, "--duration") / 1_000
     if not 1 <= seconds <= MAX_DURATION_S:
@@ -98,10 +98,10 @@ def chaos(
       mesos-actor chaos --duration 10m --kill masters --pause --cut --disk-full --seed 7
       mesos-actor chaos --kills 100 --kill agents,masters,frameworks --pause
     """
-    from mesos_actor.apps.chaos.hosts import enter
-    from mesos_actor.apps.chaos.report import lines
-    from mesos_actor.apps.chaos.run import Options
-    from mesos_actor.apps.chaos.run import chaos as run
+    from ..chaos.hosts import enter
+    from ..chaos.report import lines
+    from ..chaos.run import Options
+    from ..chaos.run import chaos as run
 
     if kill is None:
         killed = (

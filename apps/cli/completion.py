@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 from typer._click.shell_completion import CompletionItem
 
-from mesos_actor.apps.cli.output import Row
-from mesos_actor.protocol.errors import MesosActorError
+from ...protocol.errors import MesosActorError
+from .output import Row
 
 TIMEOUT_S = 1.5
 """A shell is blocked while it completes. After this time nothing is offered."""
@@ -97,7 +97,7 @@ def add_completion(command: Any, top: str = "") -> None:
 def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:
     import asyncio
 
-    from mesos_actor.runtime.client import Client, blocking
+    from ...runtime.client import Client, blocking
 
     names: set[str] = set()
 

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows
-from mesos_actor.apps.terminal.listing import listing
+from ..terminal.listing import listing
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, fail, note, print_rows
 
 if TYPE_CHECKING:
-    from mesos_actor.apps.cli.submission.jobs import Connection
+    from .submission.jobs import Connection
 
 Name = Annotated[str, typer.Argument(help="The cron job's name.")]
 CRON_JOBS = (
@@ -62,9 +62,9 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
-    from mesos_actor.actors.jobs.submission import Submission
-    from mesos_actor.apps.cli.submission import jobs
-    from mesos_actor.apps.cli.submission.spec_files import read_spec
+    from ...features.jobs.hosting.submission import Submission
+    from .submission import jobs
+    from .submission.spec_files import read_spec
 
     print(jobs.submit(jobs.Connection(masters, key_dir, insecure, timeout), Submission("cron", read_spec(file))))
 
@@ -78,7 +78,7 @@ def list_jobs(
     as_json: AsJson = False,
 ) -> None:
     """List the cron jobs, each with its next time and the outcome of its last run."""
-    from mesos_actor.apps.cli.submission import jobs
+    from .submission import jobs
 
     cluster = jobs.Connection(masters, key_dir, insecure, timeout)
     rows = jobs.describe(cluster, _cron_jobs(cluster))
@@ -131,10 +131,10 @@ def remove(
     name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
 ) -> None:
     """Remove a cron job and its history. Active runs continue; end them with `teardown`."""
-    from mesos_actor.apps.cli.submission.jobs import Connection
-    from mesos_actor.protocol.ids import FrameworkId
-    from mesos_actor.protocol.messages.scheduler import Teardown
-    from mesos_actor.runtime.client import new_id, order
+    from ...protocol.ids import FrameworkId
+    from ...protocol.messages.scheduler import Teardown
+    from ...runtime.client import new_id, order
+    from .submission.jobs import Connection
 
     cluster = Connection(masters, key_dir, insecure, timeout)
     order(*cluster, Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
@@ -146,7 +146,7 @@ def _cron_jobs(cluster: Connection, name: str = "") -> list[Row]:
 
 
 def _id_of(cluster: Connection, name: str) -> str:
-    from mesos_actor.apps.cli.submission.jobs import ambiguity
+    from .submission.jobs import ambiguity
 
     found = _cron_jobs(cluster, name) if name else []
     if not found:
@@ -157,7 +157,7 @@ def _id_of(cluster: Connection, name: str) -> str:
 
 
 def _instruct(name: str, verb: str, masters: str, key_dir: str, insecure: bool, timeout_s: float) -> Row:
-    from mesos_actor.apps.cli.submission import jobs
+    from .submission import jobs
 
     cluster = jobs.Connection(masters, key_dir, insecure, timeout_s)
     return jobs.instruct(cluster, _id_of(cluster, name), {"do": verb})

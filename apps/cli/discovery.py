@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
-from mesos_actor.apps.cli.output import Column, Row, note, print_rows
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from .output import Column, Row, note, print_rows
 
 if TYPE_CHECKING:
-    from mesos_actor.actors.endpoint_list import Endpoint
+    from ...actors.endpoint_list import Endpoint
 
 COLUMNS = (
     Column("ADDRESS", "address"),
@@ -45,8 +45,8 @@ def endpoints(
     A copy leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
     and --json, each line is a JSON array. A watch continues through changes of leader and outages of the masters.
     """
-    from mesos_actor.runtime.client import Client, blocking
-    from mesos_actor.runtime.endpoints import read_endpoints, watch_endpoints
+    from ...runtime.client import Client, blocking
+    from ...runtime.endpoints import read_endpoints, watch_endpoints
 
     async def once(client: Client) -> None:
         found = await read_endpoints(client, service)
@@ -85,11 +85,11 @@ def dns(
     import asyncio
     from functools import partial
 
-    from mesos_actor.apps.name_server.cache import EndpointCache
-    from mesos_actor.apps.name_server.server import serving
-    from mesos_actor.apps.name_server.zone import Zone
-    from mesos_actor.runtime.client import Client, blocking
-    from mesos_actor.runtime.endpoints import refreshed
+    from ...features.dns.shell.cache import EndpointCache
+    from ...features.dns.shell.server import serving
+    from ...features.dns.shell.zone import Zone
+    from ...runtime.client import Client, blocking
+    from ...runtime.endpoints import refreshed
 
     async def serve(client: Client) -> None:
         cache = EndpointCache(partial(refreshed, client), lambda text: note(f"mesos-actor: {text}"))

@@ -14,11 +14,11 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout, choice
-from mesos_actor.apps.cli.output import Row, note, printable
-from mesos_actor.apps.terminal.style import PLAIN, Style, colour_of
-from mesos_actor.apps.terminal.table import INDENT
-from mesos_actor.protocol.errors import ConfigError, InvalidInput, Unavailable
+from ...protocol.errors import ConfigError, InvalidInput, Unavailable
+from ..terminal.style import PLAIN, Style, colour_of
+from ..terminal.table import INDENT
+from .options import Insecure, KeyDir, Masters, Timeout, choice
+from .output import Row, note, printable
 
 POLL_S = 0.3
 MAX_IN_A_ROW = 5
@@ -49,8 +49,8 @@ def events(
     timeout: Timeout = 5.0,
 ) -> None:
     """The event journal: changes of masters, hosts and frameworks, and tasks that did not finish, with their causes."""
-    from mesos_actor.protocol.messages.events import TOPIC_OF
-    from mesos_actor.runtime.client import query
+    from ...protocol.messages.events import TOPIC_OF
+    from ...runtime.client import query
 
     prefix = choice(*sorted({*TOPIC_OF, *(one.partition("-")[0] for one in TOPIC_OF)}))(kind)
     if until and follow:
@@ -84,7 +84,7 @@ def poll(
     """
     import asyncio
 
-    from mesos_actor.runtime.client import Client, blocking
+    from ...runtime.client import Client, blocking
 
     async def repeat(client: Client) -> None:
         after = show(await client.query(what, match))
@@ -113,8 +113,8 @@ def period_us(since: str, until: str, now: datetime) -> tuple[int, float]:
 
 
 def _moment(option: str, text: str, now: datetime, after: datetime | None = None) -> datetime:
-    from mesos_actor.actors.schedulers.durations import duration_ms
-    from mesos_actor.runtime import config_values
+    from ...features.jobs.specs.durations import duration_ms
+    from ...runtime import config_values
 
     try:
         if re.fullmatch(r"\d\d?:\d\d(:\d\d)?", text):
@@ -159,7 +159,7 @@ def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sum
 def framework_id_of(cluster: tuple[str, str, bool, float], name: str) -> str:
     """Return the id of the framework with this name: the one that has not ended, or else the last. Any other text is
     returned as it is. Raises InvalidInput if several have the name."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     if query(*cluster, "frameworks", {"framework_id": name}):  # even if somebody has chosen this id as a name
         return name

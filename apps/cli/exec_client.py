@@ -18,12 +18,9 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.foreign_output import Filter, output_filter
-from mesos_actor.apps.cli.output import note
-from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.exec_sessions import (
+from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
+from ...protocol.ids import Address
+from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     AttachContainer,
     ControlExec,
@@ -33,10 +30,13 @@ from mesos_actor.protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
-from mesos_actor.protocol.messages.values import Command
-from mesos_actor.runtime.client import Client, Row, new_id
-from mesos_actor.runtime.exec_requests import result_of, running_task
-from mesos_actor.runtime.loop_signals import loop_signals
+from ...protocol.messages.values import Command
+from ...runtime.client import Client, Row, new_id
+from ...runtime.exec_requests import result_of, running_task
+from ...runtime.loop_signals import loop_signals
+from .exit_status import Exit
+from .foreign_output import Filter, output_filter
+from .output import note
 
 T = TypeVar("T")
 

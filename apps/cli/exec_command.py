@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout
+from .options import Insecure, KeyDir, Masters, Timeout
 
 TaskName = Annotated[str, typer.Argument(help="The task's id, or a copy of a service (web.0).")]
 OfFramework = Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")]
@@ -35,8 +35,8 @@ def exec_command(
     timeout: Timeout = 5.0,
 ) -> None:
     """Run a command in a running task's container, as the task's user, and exit with the command's status."""
-    from mesos_actor.apps.cli.exec_client import run_session
-    from mesos_actor.runtime.client import blocking
+    from ...runtime.client import blocking
+    from .exec_client import run_session
 
     raise typer.Exit(
         blocking(
@@ -62,8 +62,8 @@ def attach_command(
     timeout: Timeout = 5.0,
 ) -> None:
     """Show a running task's output from now on, and exit with the task's status. Detaching leaves the task running."""
-    from mesos_actor.apps.cli.exec_client import attach
-    from mesos_actor.runtime.client import blocking
+    from ...runtime.client import blocking
+    from .exec_client import attach
 
     raise typer.Exit(
         blocking(masters, key_dir, insecure, timeout, lambda client: attach(client, task, framework, interactive, raw))
@@ -80,9 +80,9 @@ def signal_command(
     timeout: Timeout = 5.0,
 ) -> None:
     """Send a signal to a running task's command, but not to that command's children."""
-    from mesos_actor.apps.cli.exec_client import signal_number
-    from mesos_actor.runtime.client import blocking
-    from mesos_actor.runtime.exec_requests import send_signal
+    from ...runtime.client import blocking
+    from ...runtime.exec_requests import send_signal
+    from .exec_client import signal_number
 
     number = signal_number(signal)
     blocking(masters, key_dir, insecure, timeout, lambda client: send_signal(client, task, framework, number))

@@ -9,13 +9,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
-from mesos_actor.apps.cli.foreign_output import output_filter
-from mesos_actor.apps.cli.output import dropped_text, note, size, truncated_text
-from mesos_actor.protocol.errors import MesosActorError, NotFound
-from mesos_actor.protocol.ids import is_sidecar
-from mesos_actor.runtime.client import Client, Row, blocking, find_task, new_id
-from mesos_actor.runtime.progress import activity
-from mesos_actor.runtime.sandbox_client import SandboxClient
+from ...protocol.errors import MesosActorError, NotFound
+from ...protocol.ids import is_sidecar
+from ...runtime.client import Client, Row, blocking, find_task, new_id
+from ...runtime.progress import activity
+from ...runtime.sandbox_client import SandboxClient
+from .foreign_output import output_filter
+from .output import dropped_text, note, size, truncated_text
 
 T = TypeVar("T")
 

@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.exec_command import OfFramework, Raw, TaskName
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
-from mesos_actor.apps.cli.output import Column, age, print_rows, size
-from mesos_actor.apps.terminal.listing import listing
+from ..terminal.listing import listing
+from .exec_command import OfFramework, Raw, TaskName
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from .output import Column, age, print_rows, size
 
 COLUMNS = (
     Column("MODE", lambda row: stat.filemode(row["mode"])),
@@ -22,7 +22,7 @@ COLUMNS = (
 
 
 def _checked(path: str) -> str:
-    from mesos_actor.runtime.sandbox_client import check_path
+    from ...runtime.sandbox_client import check_path
 
     check_path(path, "PATH")
     return path
@@ -53,7 +53,7 @@ def ls(
     """List a directory of a task's sandbox."""
     from msgspec.structs import asdict
 
-    from mesos_actor.apps.cli.file_transfer import in_sandbox
+    from .file_transfer import in_sandbox
 
     entries, _ = in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: box.entries(path))
     print_rows([asdict(entry) for entry in entries], COLUMNS, as_json, f"{path} is empty")
@@ -70,7 +70,7 @@ def cat(
     timeout: Timeout = 5.0,
 ) -> None:
     """Print a file of a task's sandbox."""
-    from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
+    from .file_transfer import in_sandbox, print_file
 
     in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: print_file(box, path, is_raw=raw))
 
@@ -88,8 +88,8 @@ def tail(
     timeout: Timeout = 5.0,
 ) -> None:
     """Print the last lines of a file of a task's sandbox."""
-    from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
-    from mesos_actor.runtime.sandbox_client import SandboxClient
+    from ...runtime.sandbox_client import SandboxClient
+    from .file_transfer import in_sandbox, print_file
 
     async def work(sandbox: SandboxClient) -> None:
         await print_file(sandbox, path, await sandbox.start_of_last(path, lines), follow, raw)
@@ -111,6 +111,6 @@ def cp(
 
     Existing files are replaced. To send files to a task, use --uri of run and submit.
     """
-    from mesos_actor.apps.cli.file_transfer import copy_out, in_sandbox
+    from .file_transfer import copy_out, in_sandbox
 
     in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: copy_out(box, path, target))

@@ -6,9 +6,9 @@ import contextlib
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
 
-from mesos_actor.apps.terminal.escaping import Escaper
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.runtime.client import Client, Row
+from ...protocol.errors import InvalidInput
+from ...runtime.client import Client, Row
+from ..terminal.escaping import Escaper
 
 Filter = Callable[[int, bytes], bytes]
 """Returns the bytes to write to a descriptor for a piece of output."""

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from mesos_actor.apps.cli.events import Since, Until, period_us
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, whole
-from mesos_actor.apps.cli.output import note, print_rows
-from mesos_actor.apps.cli.views import history_tables
-from mesos_actor.apps.terminal.cells import printable
-from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.apps.terminal.table import Row
-from mesos_actor.protocol.errors import InvalidInput, NotFound
-from mesos_actor.runtime.progress import activity
+from ...protocol.errors import InvalidInput, NotFound
+from ...runtime.progress import activity
+from ..terminal.cells import printable
+from ..terminal.listing import listing
+from ..terminal.table import Row
+from .events import Since, Until, period_us
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, whole
+from .output import note, print_rows
+from .views import history_tables
 
 if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.history import QueryHistory
+    from ...protocol.messages.history import QueryHistory
 
 Cluster = tuple[str, str, bool, float]
 
@@ -81,8 +81,8 @@ def history(
     timeout: Timeout = 30.0,
 ) -> None:
     """Past and running tasks, batches, and usage by day, principal and role. Days are in UTC, other times are local."""
-    from mesos_actor.protocol.messages.history import QueryHistory
-    from mesos_actor.runtime.client import new_id
+    from ...protocol.messages.history import QueryHistory
+    from ...runtime.client import new_id
 
     table = TABLES[choice(*TABLES)(what) or "tasks"]
     states = ",".join(map(choice(*STATES), state.split(",")))
@@ -112,8 +112,8 @@ def _read(cluster: Cluster, query: QueryHistory, most: int, take: Callable[[Sequ
     """Pass each page to `take`, up to `most` rows (0: all). Returns whether there are more."""
     from msgspec.structs import replace
 
-    from mesos_actor.protocol.messages.clients import MAX_PAGE
-    from mesos_actor.runtime.client import Client, blocking, new_id
+    from ...protocol.messages.clients import MAX_PAGE
+    from ...runtime.client import Client, blocking, new_id
 
     async def read(client: Client) -> bool:
         count, after = 0, ""
@@ -131,8 +131,8 @@ def _read(cluster: Cluster, query: QueryHistory, most: int, take: Callable[[Sequ
 
 
 def _export(cluster: Cluster, query: QueryHistory, most: int, target: str) -> None:
-    from mesos_actor.apps.history.export import exporting
-    from mesos_actor.runtime.history.queries import column_types
+    from ...features.history.shell.export import exporting
+    from ...features.history.shell.queries import column_types
 
     sizes: list[int] = []
     with exporting(target, column_types(query)) as write:
@@ -158,9 +158,9 @@ def trace(
     """Each step of one task, from its submission to its exit, with its time."""
     import msgspec
 
-    from mesos_actor.apps.history.spans import STEPS, spans, trace_id
-    from mesos_actor.protocol.messages.history import QueryHistory, TaskHistory
-    from mesos_actor.runtime.client import new_id
+    from ...features.history.shell.spans import STEPS, spans, trace_id
+    from ...protocol.messages.history import QueryHistory, TaskHistory
+    from ...runtime.client import new_id
 
     match = {"task_id": task, **({"framework_id": framework} if framework else {})}
     rows: list[Row] = []

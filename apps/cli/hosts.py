@@ -9,13 +9,9 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.actors.schedulers.task_shape import duration_ms
-from mesos_actor.apps.cli.events import agents_named, holder_text, local_time, poll
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, printable
-from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.hosts import (
+from ...features.jobs.specs.task_shape import duration_ms
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.hosts import (
     ChangeMaintenance,
     CordonAgent,
     Drain,
@@ -24,8 +20,12 @@ from mesos_actor.protocol.messages.hosts import (
     MaintenanceWindow,
     UncordonAgent,
 )
-from mesos_actor.protocol.messages.values import Unavailability
-from mesos_actor.protocol.validation.hosts import check_maintenance, is_ip
+from ...protocol.messages.values import Unavailability
+from ...protocol.validation.hosts import check_maintenance, is_ip
+from ..terminal.listing import listing
+from .events import agents_named, holder_text, local_time, poll
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
 Machines = Annotated[list[str], typer.Argument(metavar="HOST...", help="Host names or IP addresses.")]
@@ -65,7 +65,7 @@ def register(app: typer.Typer) -> None:
 
 def agents_of(cluster: Cluster, host: str) -> list[Row]:
     """The rows of the agents that `host` names. Exits if there is none."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     found = [row for row in agents_named(query(*cluster, "agents", {}), host) if row["state"] != "gone"]
     if not found:
@@ -74,7 +74,7 @@ def agents_of(cluster: Cluster, host: str) -> list[Row]:
 
 
 def _cordon(cluster: Cluster, host: str, reason: str, how: Drain | None) -> list[Row]:
-    from mesos_actor.runtime.client import new_id, order
+    from ...runtime.client import new_id, order
 
     agents = agents_of(cluster, host)
     for agent in agents:
@@ -151,7 +151,7 @@ def uncordon(
     host: Host, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
 ) -> None:
     """Reactivate a host: end its cordon, drain or quarantine, so that it gets tasks again."""
-    from mesos_actor.runtime.client import new_id, order
+    from ...runtime.client import new_id, order
 
     for agent in agents_of((masters, key_dir, insecure, timeout), host):
         if agent.get("cordon") or agent.get("failures"):
@@ -170,7 +170,7 @@ def schedule(
     timeout: Timeout = 5.0,
 ) -> None:
     """Announce maintenance to the frameworks that use these hosts. No task is stopped: use drain for that."""
-    from mesos_actor.runtime.client import new_id, order, query
+    from ...runtime.client import new_id, order, query
 
     period = Unavailability(_start_ns(start), duration_ms(duration, "--duration") * 1_000_000 if duration else None)
     windows = (MaintenanceWindow(tuple(MachineId(ip=one) if is_ip(one) else MachineId(one) for one in hosts), period),)
@@ -200,7 +200,7 @@ def list_machines(
     as_json: AsJson = False,
 ) -> None:
     """The maintenance schedule, with the frameworks' answers to its inverse offers."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     print_rows(query(masters, key_dir, insecure, timeout, "maintenance", {}), MACHINES, as_json, "no maintenance")
 
@@ -209,7 +209,7 @@ def _machine_command(action: str) -> Callable[..., None]:
     def command(
         hosts: Machines, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
     ) -> None:
-        from mesos_actor.runtime.client import new_id, order, query
+        from ...runtime.client import new_id, order, query
 
         rows = query(masters, key_dir, insecure, timeout, "maintenance", {})
         machines: list[MachineId] = []

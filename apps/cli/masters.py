@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, size
-from mesos_actor.apps.terminal.listing import listing
+from ..terminal.listing import listing
+from .exit_status import Exit
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, fail, note, print_rows, size
 
 if TYPE_CHECKING:
-    from mesos_actor.runtime.registry_client import Standing
+    from ...runtime.registry_client import Standing
 
 
 def register(app: typer.Typer) -> None:
@@ -67,7 +67,7 @@ def show_masters(
     if context.invoked_subcommand is not None:
         _refuse_options_before(context)
         return
-    from mesos_actor.runtime.registry_client import describe_masters
+    from ...runtime.registry_client import describe_masters
 
     standings = describe_masters(masters, key_dir, insecure, timeout)
     rows = master_rows(standings)
@@ -93,8 +93,8 @@ def _refuse_options_before(context: typer.Context) -> None:
 
 def master_rows(standings: list[Standing]) -> list[dict[str, Any]]:
     """Return a row per master. For a master that did not reply, use the leader's information."""
-    from mesos_actor.runtime.config_values import name_of
-    from mesos_actor.runtime.registry_client import leader_of
+    from ...runtime.config_values import name_of
+    from ...runtime.registry_client import leader_of
 
     leader = leader_of(standings)
     peers = {peer.name: peer for peer in leader.peers} if leader is not None else {}
@@ -189,8 +189,8 @@ def transfer(
     \b
     Example, before the leading master's host is taken down: mesos-actor masters transfer 10.0.0.2:5050
     """
-    from mesos_actor.runtime.config_values import host_and_port, join_host_port
-    from mesos_actor.runtime.registry_client import transfer_leadership
+    from ...runtime.config_values import host_and_port, join_host_port
+    from ...runtime.registry_client import transfer_leadership
 
     wanted = join_host_port(*host_and_port("transfer", to)) if to else ""
     leader = transfer_leadership(masters, key_dir, insecure, timeout, wanted)

@@ -9,12 +9,12 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows
-from mesos_actor.apps.terminal.cells import Quantity
-from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.protocol.errors import InvalidInput, Unavailable
-from mesos_actor.runtime.progress import activity
+from ...protocol.errors import InvalidInput, Unavailable
+from ...runtime.progress import activity
+from ..terminal.cells import Quantity
+from ..terminal.listing import listing
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from .output import Column, Row, fail, note, print_rows
 
 
 def register(app: typer.Typer) -> None:
@@ -69,10 +69,10 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    from mesos_actor.actors.jobs.submission import Submission, check_record_size
-    from mesos_actor.actors.schedulers.specs import service_spec
-    from mesos_actor.apps.cli.submission import jobs
-    from mesos_actor.apps.cli.submission.spec_files import read_spec
+    from ...features.jobs.hosting.submission import Submission, check_record_size
+    from ...features.jobs.specs.jobs import service_spec
+    from .submission import jobs
+    from .submission.spec_files import read_spec
 
     data = read_spec(file)
     spec = service_spec(data)
@@ -109,7 +109,7 @@ def list_services(
 ) -> None:
     """The services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look at
     mesos-actor tasks, and at their logs."""
-    from mesos_actor.apps.cli.submission.jobs import Connection, describe
+    from .submission.jobs import Connection, describe
 
     rows: list[Row] = []
     found = _services(masters, key_dir, insecure, timeout, "")
@@ -256,7 +256,7 @@ def _change(masters: str, key_dir: str, insecure: bool, timeout: float, name: st
 def _wait_until_updated(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> None:
     """Return when every copy runs the wanted version and is healthy. Ends with status 1 when the update has stopped, or
     a new service does not come up."""
-    from mesos_actor.actors.schedulers.durations import duration_ms
+    from ...features.jobs.specs.durations import duration_ms
 
     told, last, since_s = "", "", time.monotonic()
     with activity(f"waiting for {name}") as shown:
@@ -305,7 +305,7 @@ def remove(
 
 def _services(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> list[Row]:
     """Return the services that have not ended, optionally filtered by name."""
-    from mesos_actor.apps.cli.submission.jobs import Connection
+    from .submission.jobs import Connection
 
     rows = Connection(masters, key_dir, insecure, timeout).named(name)
     return [row for row in rows if row.get("labels", {}).get("mesos-actor/kind") == "service"]
@@ -321,7 +321,7 @@ def _the_service(masters: str, key_dir: str, insecure: bool, timeout: float, nam
 
 
 def _ambiguous(name: str, found: list[Row]) -> str:
-    from mesos_actor.apps.cli.submission.jobs import ambiguity
+    from .submission.jobs import ambiguity
 
     return ambiguity("services", name, found)
 
@@ -336,7 +336,7 @@ def _instruct(
             f"start it again with: mesos-actor submit --resume {framework['framework_id']}; or end the service with: "
             f"mesos-actor teardown {framework['framework_id']}"
         )
-    from mesos_actor.apps.cli.submission.jobs import Connection, instruct
+    from .submission.jobs import Connection, instruct
 
     return instruct(Connection(masters, key_dir, insecure, timeout), framework["framework_id"], wanted)
 
@@ -350,10 +350,10 @@ def weight(
     timeout: Timeout = 5.0,
 ) -> None:
     """Set how much a role counts when roles compete."""
-    from mesos_actor.protocol.ids import Role, role_error
-    from mesos_actor.protocol.messages.clients import SetRoleWeight
-    from mesos_actor.protocol.resources.bundle import Resources
-    from mesos_actor.runtime.client import new_id, order
+    from ...protocol.ids import Role, role_error
+    from ...protocol.messages.clients import SetRoleWeight
+    from ...protocol.resources.bundle import Resources
+    from ...runtime.client import new_id, order
 
     if problem := role_error(role):
         raise typer.BadParameter(problem)
@@ -375,9 +375,9 @@ def gone(
     timeout: Timeout = 5.0,
 ) -> None:
     """Declare that an agent never comes back: its tasks are gone and its id is banned."""
-    from mesos_actor.protocol.ids import AgentId
-    from mesos_actor.protocol.messages.clients import MarkAgentGone
-    from mesos_actor.runtime.client import new_id, order
+    from ...protocol.ids import AgentId
+    from ...protocol.messages.clients import MarkAgentGone
+    from ...runtime.client import new_id, order
 
     order(masters, key_dir, insecure, timeout, MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
     print(f"{agent} is gone")
@@ -394,7 +394,7 @@ def completion(
     """
     from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
 
-    from mesos_actor.apps.cli.app import COMPLETE_VARIABLE
+    from .app import COMPLETE_VARIABLE
 
     if shell not in ("bash", "zsh", "fish"):
         raise typer.BadParameter(f"{shell} is not one of bash, zsh, fish")

@@ -7,16 +7,16 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import NoReturn
 
-from mesos_actor.apps.terminal.cells import age as age
-from mesos_actor.apps.terminal.cells import printable as printable
-from mesos_actor.apps.terminal.cells import size as size
-from mesos_actor.apps.terminal.style import Style
-from mesos_actor.apps.terminal.table import Column as Column
-from mesos_actor.apps.terminal.table import Row as Row
-from mesos_actor.apps.terminal.table import sorted_rows
-from mesos_actor.apps.terminal.table import table_lines as table_lines
-from mesos_actor.apps.terminal.view import VIEW
-from mesos_actor.runtime.standard_streams import complain
+from ...runtime.standard_streams import complain
+from ..terminal.cells import age as age
+from ..terminal.cells import printable as printable
+from ..terminal.cells import size as size
+from ..terminal.style import Style
+from ..terminal.table import Column as Column
+from ..terminal.table import Row as Row
+from ..terminal.table import sorted_rows
+from ..terminal.table import table_lines as table_lines
+from ..terminal.view import VIEW
 
 
 def print_rows(rows: Sequence[Row], columns: Sequence[Column], as_json: bool, empty: str) -> None:

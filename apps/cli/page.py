@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout, whole
-from mesos_actor.apps.cli.output import note
+from .options import Insecure, KeyDir, Masters, Timeout, whole
+from .output import note
 
 
 def register(app: typer.Typer) -> None:
@@ -31,9 +31,9 @@ def page(
     """
     import asyncio
 
-    from mesos_actor.apps.page.process import serve
-    from mesos_actor.runtime.client import blocking
-    from mesos_actor.runtime.credentials import credentials
+    from ...features.page.shell.process import serve
+    from ...runtime.client import blocking
+    from ...runtime.credentials import credentials
 
     def show(address: str) -> None:
         print(address, flush=True)

@@ -7,12 +7,12 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, fail, print_rows
-from mesos_actor.apps.cli.show import ask
-from mesos_actor.apps.cli.views.tables import resource_columns
-from mesos_actor.apps.terminal.cells import MEBIBYTE_RESOURCES
-from mesos_actor.apps.terminal.listing import listing
+from ..terminal.cells import MEBIBYTE_RESOURCES
+from ..terminal.listing import listing
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, fail, print_rows
+from .show import ask
+from .views.tables import resource_columns
 
 RoleName = Annotated[str, typer.Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
 
@@ -77,10 +77,10 @@ def set_quota(
 
     Example: mesos-actor quota set eng --guarantee cpus:8,mem:16GiB --limit cpus:32
     """
-    from mesos_actor.protocol.ids import Role
-    from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-    from mesos_actor.protocol.validation.quotas import amounts_text
-    from mesos_actor.runtime.client import new_id, order
+    from ...protocol.ids import Role
+    from ...protocol.messages.quotas import Quota, UpdateQuotas
+    from ...protocol.validation.quotas import amounts_text
+    from ...runtime.client import new_id, order
 
     if guarantee is None and limit is None:
         raise typer.BadParameter("give --guarantee, --limit or both")
@@ -98,9 +98,9 @@ def remove(
     role: RoleName, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
 ) -> None:
     """Remove a role's guarantees and limits. The roles below it keep theirs."""
-    from mesos_actor.protocol.ids import Role
-    from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-    from mesos_actor.runtime.client import new_id, order
+    from ...protocol.ids import Role
+    from ...protocol.messages.quotas import Quota, UpdateQuotas
+    from ...runtime.client import new_id, order
 
     rows = ask(masters, key_dir, insecure, timeout, "quotas", {"role": role})
     if not any(row["guarantees"] or row["limits"] for row in rows):
@@ -115,8 +115,8 @@ def _milli(numbers: dict[str, float]) -> dict[str, int]:
 
 def _parse(option: str, text: str) -> dict[str, int]:
     """Thousandths by name, from `cpus:8,mem:16GiB` or `none`. Unlike resources, an amount may be 0."""
-    from mesos_actor.protocol.errors import InvalidInput
-    from mesos_actor.protocol.resources.text import SIZED_NAMES, milli_of
+    from ...protocol.errors import InvalidInput
+    from ...protocol.resources.text import SIZED_NAMES, milli_of
 
     amounts: dict[str, int] = {}
     for part in () if text == "none" else text.replace(",", ";").split(";"):

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, age, fail, note, print_object, print_rows
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, age, fail, note, print_object, print_rows
 
 if TYPE_CHECKING:
-    from mesos_actor.raft.backup import Backup
-    from mesos_actor.runtime.registry_client import RegistryText
+    from ...raft.backup import Backup
+    from ...runtime.registry_client import RegistryText
 
 
 def register(app: typer.Typer) -> None:
@@ -115,7 +115,7 @@ def show(
       mesos-actor registry show
       mesos-actor registry show --stale --masters 10.0.0.3:5050
     """
-    from mesos_actor.raft.backup import decode_backup, digest
+    from ...raft.backup import decode_backup, digest
 
     text = _ask_for_registry(masters, key_dir, insecure, timeout, stale)
     backup = decode_backup(text.data)
@@ -148,7 +148,7 @@ def show(
 
 def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:
     """Return TABLES, followed by a table with one column per field for each record class that TABLES does not list."""
-    from mesos_actor.protocol.messages.registry import RECORD_KINDS
+    from ...protocol.messages.registry import RECORD_KINDS
 
     listed = {"ClusterRecord", *(kind for kind, _, _ in (*TABLES, *UNCOUNTED_TABLES))}
     others = [
@@ -161,8 +161,8 @@ def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:
 
 def _accounts(backup: Backup) -> list[Row]:
     """Return the registry space used by each principal's frameworks, largest first."""
-    from mesos_actor.protocol.messages.registry import FrameworkRecord
-    from mesos_actor.raft.accounts import Accounts
+    from ...protocol.messages.registry import FrameworkRecord
+    from ...raft.accounts import Accounts
 
     accounts = Accounts()
     for record in backup.records:
@@ -182,7 +182,7 @@ def _plain(backup: Backup) -> list[dict[str, Any]]:
 
 
 def _ask_for_registry(masters: str, key_dir: str, insecure: bool, timeout: float, stale: bool) -> RegistryText:
-    from mesos_actor.runtime.registry_client import registry_text
+    from ...runtime.registry_client import registry_text
 
     return registry_text(masters, key_dir, insecure, timeout, stale)
 
@@ -219,7 +219,7 @@ def export(
       mesos-actor registry export /var/backups/registry-$(date +%F).json
       mesos-actor registry export saved.json --work-dir /var/lib/mesos-actor
     """
-    from mesos_actor.raft.backup import decode_backup, encode_backup
+    from ...raft.backup import decode_backup, encode_backup
 
     if work_dir and stale:
         raise typer.BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
@@ -236,7 +236,7 @@ def export(
 
 
 def _from_directory(work_dir: Path) -> Backup:
-    from mesos_actor.raft.offline import export_directory
+    from ...raft.offline import export_directory
 
     places = [work_dir / "master" / REGISTRY, work_dir / REGISTRY]
     there = [place for place in places if place.is_dir()]
@@ -261,7 +261,7 @@ def _from_directory(work_dir: Path) -> Backup:
 
 
 def _summary(backup: Backup) -> str:
-    from mesos_actor.raft.backup import digest
+    from ...raft.backup import digest
 
     counts = {name: sum(type(r).__name__ == kind for r in backup.records) for kind, name, _ in TABLES}
     listed = ", ".join(f"{count} {name}" for name, count in counts.items())
@@ -316,10 +316,10 @@ def import_(
     Example, on each of three hosts:
       mesos-actor registry import saved.json --work-dir /srv/mesos-actor --masters 10.0.0.1,10.0.0.2,10.0.0.3
     """
-    from mesos_actor.apps.daemon.config import load_config, own_hosts, own_master, part_of
-    from mesos_actor.raft.backup import decode_backup
-    from mesos_actor.raft.offline import import_directory
-    from mesos_actor.runtime.config_values import refused
+    from ...raft.backup import decode_backup
+    from ...raft.offline import import_directory
+    from ...runtime.config_values import refused
+    from ..daemon.config import load_config, own_hosts, own_master, part_of
 
     options = {"masters": masters, "as": role_as, "port": port, "advertise": advertise, "config": config}
     settings = load_config({**options, "work_dir": work_dir})
@@ -349,7 +349,7 @@ def import_(
 
 def _new_place(work_dir: Path, alone: bool) -> Path:
     """Return the path for a master's new registry. Raises ConfigError if it conflicts with existing state."""
-    from mesos_actor.runtime.config_values import refused
+    from ...runtime.config_values import refused
 
     path = work_dir / REGISTRY if alone else work_dir / "master" / REGISTRY
     ours = path if alone else path.parent
@@ -366,7 +366,7 @@ def _new_place(work_dir: Path, alone: bool) -> Path:
 
 
 def _read(file: Path) -> bytes:
-    from mesos_actor.protocol.messages.raft import MAX_BACKUP_BYTES
+    from ...protocol.messages.raft import MAX_BACKUP_BYTES
 
     try:
         if str(file) == "-":

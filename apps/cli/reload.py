@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows
-from mesos_actor.protocol.errors import NotFound
-from mesos_actor.runtime.progress import activity
+from ...protocol.errors import NotFound
+from ...runtime.progress import activity
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, fail, note, print_rows
 
 if TYPE_CHECKING:
-    from mesos_actor.runtime.client import Client
+    from ...runtime.client import Client
 
 AT_ONCE = 256
 """Limit on the processes that are asked at the same time."""
@@ -46,7 +46,7 @@ def reload(
     Prints what was applied and what needs a restart. A process whose file is invalid keeps its settings; then, and if a
     process does not answer, the exit status is 1. SIGHUP reloads one process, which logs the result.
     """
-    from mesos_actor.runtime.client import blocking
+    from ...runtime.client import blocking
 
     results = blocking(masters, key_dir, insecure, timeout, lambda client: _reload_all(client, hosts or []))
     rows = [row for result in results for row in result]
@@ -64,10 +64,10 @@ def _change(row: Row) -> str:
 
 async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
     """Map the node of each wanted process to its name. Masters can be named while none leads. Raises NotFound."""
-    from mesos_actor.actors.problems.problem import named
-    from mesos_actor.apps.cli.events import agents_named
-    from mesos_actor.protocol.ids import node_of
-    from mesos_actor.runtime.registry_client import describe
+    from ...actors.problems.problem import named
+    from ...protocol.ids import node_of
+    from ...runtime.registry_client import describe
+    from .events import agents_named
 
     names = [standing.name for standing in await describe(client)]
     found = {f"tcp://{name}": f"master {name}" for name in names if name in hosts or not hosts}
@@ -87,10 +87,10 @@ async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
 async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
     import asyncio
 
-    from mesos_actor.protocol.ids import Node, address
-    from mesos_actor.protocol.messages.reload import ReloadSettings
-    from mesos_actor.protocol.messages.scheduler import OperationResult
-    from mesos_actor.runtime.client import new_id
+    from ...protocol.ids import Node, address
+    from ...protocol.messages.reload import ReloadSettings
+    from ...protocol.messages.scheduler import OperationResult
+    from ...runtime.client import new_id
 
     turn = asyncio.Semaphore(AT_ONCE)
 

@@ -7,16 +7,16 @@ import socket
 import sys
 from pathlib import Path
 
-from mesos_actor.actors.framework import Framework
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.follow import FollowedBatch
-from mesos_actor.actors.schedulers.specs import BatchSpec, batch_spec
-from mesos_actor.apps.cli.submission.detached import OUTCOME_FILE, read_wanted
-from mesos_actor.apps.cli.submission.saved_output import SavedOutput
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import TaskState
+from ...actors.framework import Framework
+from ...features.jobs.batch.follow import FollowedBatch
+from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.specs.jobs import BatchSpec, batch_spec
+from ...protocol.errors import MesosActorError
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.values import Status
+from ...protocol.task_state import TaskState
+from .submission.detached import OUTCOME_FILE, read_wanted
+from .submission.saved_output import SavedOutput
 
 
 class _Ready(Framework):
@@ -69,7 +69,7 @@ def _framework(data: object, directory: Path) -> Batch:
 
 def main() -> int:
     """Run the scheduler that the directory describes to its end."""
-    from mesos_actor.runtime.session import run
+    from ...runtime.session import run
 
     directory = Path(sys.argv[1])
     try:

@@ -8,12 +8,12 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.events import local_time
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, fail, print_rows
-from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.secrets import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
+from ...protocol.ids import Role
+from ...protocol.messages.secrets import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
+from ..terminal.listing import listing
+from .events import local_time
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, fail, print_rows
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
 OfRole = Annotated[str, typer.Option("--role", help="The role whose tasks may use it, with the roles below.")]
@@ -40,7 +40,7 @@ def set_secret(
     name: Name, role: OfRole = "*", masters: Masters = "", key_dir: KeyDir = "", timeout: Timeout = 5.0
 ) -> None:
     """Create or replace a secret. Its value is the standard input, or is asked for on a terminal."""
-    from mesos_actor.runtime.client import new_id, order
+    from ...runtime.client import new_id, order
 
     data = getpass.getpass("Value: ").encode() if sys.stdin.isatty() else sys.stdin.buffer.read(MAX_SECRET_BYTES + 1)
     if not 0 < len(data) <= MAX_SECRET_BYTES:
@@ -51,7 +51,7 @@ def set_secret(
 
 def remove(name: Name, role: OfRole = "*", masters: Masters = "", key_dir: KeyDir = "", timeout: Timeout = 5.0) -> None:
     """Delete a secret. Running tasks keep their copies."""
-    from mesos_actor.runtime.client import new_id, order
+    from ...runtime.client import new_id, order
 
     order(masters, key_dir, False, timeout, RemoveSecret(new_id(), Role(role), name))
     print(f"secret {name} of role {role}: removed")
@@ -66,6 +66,6 @@ def list_secrets(
     timeout: Timeout = 5.0,
 ) -> None:
     """The names of your roles' secrets, and which cluster key encrypts each. No command shows a value."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     print_rows(query(masters, key_dir, insecure, timeout, "secrets", {}), SECRETS, as_json, "there are no secrets")

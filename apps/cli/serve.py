@@ -169,7 +169,7 @@ def start(
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --initialize
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --resources 'cpus:8;mem:16GiB' --attributes rack:r1
     """
-    from mesos_actor.apps.daemon.config import load_config, own_hosts, own_master, part_of
+    from ..daemon.config import load_config, own_hosts, own_master, part_of
 
     options = {
         "masters": masters,
@@ -214,7 +214,7 @@ def start(
     if part.role != "agent":
         own_master(checked, part, own)
     if check:
-        from mesos_actor.apps.cli.views.start_check import print_check
+        from .views.start_check import print_check
 
         print_check(checked, part)
         return
@@ -251,13 +251,13 @@ def init(
 
     With --sasl, the same for Mesos' native scheduler driver. authorized/NAME.sasl holds the secret itself.
     """
-    from mesos_actor.transport.security import create_client_key, create_cluster_key, load_keys, user_key_dir
+    from ...transport.security import create_client_key, create_cluster_key, load_keys, user_key_dir
 
     directory = Path(key_dir).expanduser() if key_dir else user_key_dir()
     if (principal := sasl if http is None else http) is not None:
         if client or None not in (http, sasl):
             raise typer.BadParameter("give either --http or --client or --sasl")
-        from mesos_actor.apps.gateway.credentials import SASL_SUFFIX, SUFFIX, create_secret
+        from ...features.gateway.shell.credentials import SASL_SUFFIX, SUFFIX, create_secret
 
         keys = load_keys(directory)
         authorized = keys.is_master and keys.authorized

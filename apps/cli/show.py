@@ -9,17 +9,17 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.apps.cli.events import agents_named, framework_id_of
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, seconds
-from mesos_actor.apps.cli.output import Row, fail, print_rows
-from mesos_actor.apps.cli.views.status_view import TIMEOUT_S, print_status
-from mesos_actor.apps.cli.views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
-from mesos_actor.apps.terminal.listing import Sort, listing, watchable
-from mesos_actor.apps.terminal.style import Style
-from mesos_actor.apps.terminal.table import sort_keys
-from mesos_actor.apps.terminal.view import View
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.task_state import TaskState, is_terminal
+from ...protocol.errors import InvalidInput
+from ...protocol.task_state import TaskState, is_terminal
+from ..terminal.listing import Sort, listing, watchable
+from ..terminal.style import Style
+from ..terminal.table import sort_keys
+from ..terminal.view import View
+from .events import agents_named, framework_id_of
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, seconds
+from .output import Row, fail, print_rows
+from .views.status_view import TIMEOUT_S, print_status
+from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
 
 AGENT_STATES = ("active", "disconnected", "recovering", "unreachable", "gone")
 FRAMEWORK_STATES = ("active", "disconnected", "removed")
@@ -35,7 +35,7 @@ def register(app: typer.Typer) -> None:
 
 def ask(masters: str, key_dir: str, insecure: bool, timeout: float, what: str, match: dict[str, str]) -> Sequence[Row]:
     """Fetch all rows of a query, page by page."""
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     return query(masters, key_dir, insecure, timeout, what, match)
 
@@ -214,7 +214,7 @@ def why(
     if as_json:
         print_rows(rows, REFUSALS, True, "")
         return
-    from mesos_actor.apps.cli.views.why_view import print_answer
+    from .views.why_view import print_answer
 
     problems: Sequence[Row] = ()
     if field := {"framework": "framework_id", "host": "agent_id"}.get(rows[0]["kind"]):
@@ -240,8 +240,8 @@ def top(
     timeout: Timeout = 5.0,
 ) -> None:
     """A live view of the running tasks and what they use, busiest first. q or Ctrl-C ends it."""
-    from mesos_actor.apps.cli.views.top_view import COLUMNS, show_live, take_sample
-    from mesos_actor.runtime.client import blocking
+    from ...runtime.client import blocking
+    from .views.top_view import COLUMNS, show_live, take_sample
 
     sort_keys(COLUMNS, sort)
     view = View(bool(output), sort)

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from mesos_actor.apps.cli.options import seconds, whole
-from mesos_actor.apps.cli.output import fail, note
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.runtime.progress import activity
+from ...protocol.errors import ConfigError
+from ...runtime.progress import activity
+from .options import seconds, whole
+from .output import fail, note
 
 if TYPE_CHECKING:
-    from mesos_actor.simulation.runs.fuzzer import Seen
-    from mesos_actor.simulation.runs.trial import Trial, TrialRun
+    from ...simulation.runs.fuzzer import Seen
+    from ...simulation.runs.trial import Trial, TrialRun
 
 TOLD_EVERY_S = 2.0
 MAX_JOBS = 256
@@ -49,7 +49,7 @@ def sim(
     \b
     Example: mesos-actor sim --runs 1000 --jobs 2
     """
-    from mesos_actor.simulation.runs import fuzzer
+    from ...simulation.runs import fuzzer
 
     seeds = range(seed, seed + runs)
     if check:
@@ -118,8 +118,8 @@ def replay(
     \b
     Example: mesos-actor replay .sim-failures/3f2a9c01.json --svg failure.svg
     """
-    from mesos_actor.simulation.runs.failure_report import first_difference
-    from mesos_actor.simulation.runs.replay import read_replay
+    from ...simulation.runs.failure_report import first_difference
+    from ...simulation.runs.replay import read_replay
 
     if diff not in ("", "calm"):
         raise typer.BadParameter(f"{diff!r} is not 'calm', the run without faults", param_hint="--diff")
@@ -152,7 +152,7 @@ def _play_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | No
     import subprocess
     import sys
 
-    from mesos_actor.simulation.runs.replay import DIRECTORY
+    from ...simulation.runs.replay import DIRECTORY
 
     command = [sys.executable, "-m", "pytest", test, "--sim-replay", str(file)]
     command += ["--sim-trace"] * trace + ["--sim-mermaid"] * mermaid
@@ -172,7 +172,7 @@ def _without_faults(trial: Trial) -> Trial:
 
 
 def _play(trial: Trial, until_s: float | None, pdb: bool) -> TrialRun:
-    from mesos_actor.simulation.runs.trial import TrialRun
+    from ...simulation.runs.trial import TrialRun
 
     run = TrialRun(trial)
     if until_s is None:
@@ -189,8 +189,8 @@ def _play(trial: Trial, until_s: float | None, pdb: bool) -> TrialRun:
 
 
 def _show(run: TrialRun, trial: Trial, file: Path, mermaid: bool, svg: Path | None, quiet: bool) -> None:
-    from mesos_actor.simulation.runs import diagram
-    from mesos_actor.simulation.runs.failure_report import concerning, tell
+    from ...simulation.runs import diagram
+    from ...simulation.runs.failure_report import concerning, tell
 
     if run.sim is None:
         print(run.error)

@@ -8,18 +8,18 @@ from typing import Annotated
 
 import typer
 
-from mesos_actor.actors.reservations import plans
-from mesos_actor.actors.reservations.selection import select
-from mesos_actor.apps.cli.hosts import Cluster, agents_of
-from mesos_actor.apps.cli.options import AsJson, Insecure, KeyDir, Masters, Timeout
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, printable
-from mesos_actor.apps.terminal.cells import amount
-from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.operations import ChangeResources
-from mesos_actor.protocol.resources import operations
-from mesos_actor.protocol.resources.bundle import Resource, Resources
-from mesos_actor.protocol.resources.text import milli_of, scalar_text
+from ...actors.reservations import plans
+from ...actors.reservations.selection import select
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.operations import ChangeResources
+from ...protocol.resources import operations
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.text import milli_of, scalar_text
+from ..terminal.cells import amount
+from ..terminal.listing import listing
+from .hosts import Cluster, agents_of
+from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, or an agent's id.")]
 ForRole = Annotated[str, typer.Option("--role", metavar="ROLE", help="The role that it is reserved for.")]
@@ -69,7 +69,7 @@ def register(app: typer.Typer) -> None:
 
 
 def _query(cluster: Cluster, what: str, host: str = "", **match: str) -> list[Row]:
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
 
     match = {key: value for key, value in match.items() if value}
     places = [{"agent_id": agent["agent_id"]} for agent in agents_of(cluster, host)] if host else [{}]
@@ -88,7 +88,7 @@ def _unused(cluster: Cluster, host: str) -> tuple[Row, Resources]:
 
 
 def _change(cluster: Cluster, agent: Row, plan: Sequence[operations.ResourceOperation], done: str) -> None:
-    from mesos_actor.runtime.client import new_id, order
+    from ...runtime.client import new_id, order
 
     if plan:
         order(*cluster, ChangeResources(new_id(), agent["agent_id"], tuple(plan)))

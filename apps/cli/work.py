@@ -10,13 +10,16 @@ from typing import Annotated, Any
 
 import typer
 
-from mesos_actor.apps.cli.events import framework_id_of
-from mesos_actor.apps.cli.exec_command import Raw
-from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.options import Insecure, KeyDir, Masters, Timeout, seconds, whole
-from mesos_actor.apps.cli.output import fail, note
-from mesos_actor.apps.cli.submission.items import ITEMS, command_lines, is_spec
-from mesos_actor.apps.cli.submission.one_command import (
+from ...protocol.errors import InvalidInput
+from ...runtime.progress import activity
+from ...runtime.standard_streams import say
+from .events import framework_id_of
+from .exec_command import Raw
+from .exit_status import Exit
+from .options import Insecure, KeyDir, Masters, Timeout, seconds, whole
+from .output import fail, note
+from .submission.items import ITEMS, command_lines, is_spec
+from .submission.one_command import (
     AFTER_DASHES,
     FROM_INPUT,
     Given,
@@ -26,10 +29,7 @@ from mesos_actor.apps.cli.submission.one_command import (
     told_of_one,
     with_task_options,
 )
-from mesos_actor.apps.cli.views.tables import progress_of
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.runtime.progress import activity
-from mesos_actor.runtime.standard_streams import say
+from .views.tables import progress_of
 
 
 def register(app: typer.Typer) -> None:
@@ -72,9 +72,9 @@ def run(
       mesos-actor run --image python:3.12 --volume /srv/data:/data:ro --network none -- python3 /data/count.py
       mesos-actor run --image nginx --network bridge --ports 1 --publish PORT0:80
     """
-    from mesos_actor.actors.schedulers.specs import batch_spec
-    from mesos_actor.apps.cli.submission.attended import run_attended
-    from mesos_actor.apps.cli.submission.local_files import with_local_files
+    from ...features.jobs.specs.jobs import batch_spec
+    from .submission.attended import run_attended
+    from .submission.local_files import with_local_files
 
     batch = given(command or [])
     try:
@@ -144,10 +144,10 @@ def submit(
         command = ["python3", "reduce.py"]
         after = ["map"]
     """
-    from mesos_actor.actors.schedulers.specs import batch_spec
-    from mesos_actor.apps.cli.submission import batches, spec_files
-    from mesos_actor.apps.cli.submission.jobs import Connection
-    from mesos_actor.apps.cli.submission.local_files import with_local_files
+    from ...features.jobs.specs.jobs import batch_spec
+    from .submission import batches, spec_files
+    from .submission.jobs import Connection
+    from .submission.local_files import with_local_files
 
     cluster = Connection(masters, key_dir, insecure, timeout)
     by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
@@ -179,7 +179,7 @@ def submit(
         return batches.start(cluster, data, local or spec.saves_output, predecessor)
 
     if again:
-        from mesos_actor.apps.cli.submission.again import run_again
+        from .submission.again import run_again
 
         changes = with_local_files(changed_fields(ctx, given))
         print(run_again(cluster, again, start, changes))
@@ -206,8 +206,8 @@ def wait(
 
     If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
     """
-    from mesos_actor.apps.cli.submission.away import PATIENCE_S, away_s, away_text
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
+    from .submission.away import PATIENCE_S, away_s, away_text
 
     deadline = time.monotonic() + for_s if for_s else None
     waiting, failed = list(ids), False
@@ -271,9 +271,9 @@ def kill(
             raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
         _cancel(task, framework, masters, key_dir, insecure, timeout)
         return
-    from mesos_actor.protocol.ids import FrameworkId, TaskId
-    from mesos_actor.protocol.messages.clients import KillByOperator
-    from mesos_actor.runtime.client import new_id, order
+    from ...protocol.ids import FrameworkId, TaskId
+    from ...protocol.messages.clients import KillByOperator
+    from ...runtime.client import new_id, order
 
     message = KillByOperator(
         operation_id=new_id(),
@@ -287,8 +287,8 @@ def kill(
 
 def _cancel(task: str, framework: str, masters: str, key_dir: str, insecure: bool, timeout: float) -> None:
     """Ask the task's batch to cancel the instance permanently."""
-    from mesos_actor.apps.cli.submission.jobs import Connection, instruct
-    from mesos_actor.runtime.client import query
+    from ...runtime.client import query
+    from .submission.jobs import Connection, instruct
 
     if not framework:
         rows = query(masters, key_dir, insecure, timeout, "tasks", {"task_id": task})
@@ -310,9 +310,9 @@ def teardown(
     timeout: Timeout = 5.0,
 ) -> None:
     """End a framework: its tasks are killed and it may not come back."""
-    from mesos_actor.protocol.ids import FrameworkId
-    from mesos_actor.protocol.messages.scheduler import Teardown
-    from mesos_actor.runtime.client import new_id, order
+    from ...protocol.ids import FrameworkId
+    from ...protocol.messages.scheduler import Teardown
+    from ...runtime.client import new_id, order
 
     framework = framework_id_of((masters, key_dir, insecure, timeout), framework)
     message = Teardown(framework_id=FrameworkId(framework), operation_id=new_id(), outcome="failed: torn down")
@@ -336,8 +336,8 @@ def logs(
     timeout: Timeout = 5.0,
 ) -> None:
     """Print what a task wrote, straight from its agent; also after it ended, as long as the master remembers it."""
-    from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
-    from mesos_actor.runtime.sandbox_client import SandboxClient, check_path
+    from ...runtime.sandbox_client import SandboxClient, check_path
+    from .file_transfer import in_sandbox, print_file
 
     path = file or ("stderr" if stderr else "stdout")
     check_path(path, "--file")

@@ -10,10 +10,10 @@ import json
 import sys
 from pathlib import Path
 
-from mesos_actor.apps.daemon.config import load_config
-from mesos_actor.apps.daemon.process import Daemon
-from mesos_actor.protocol.errors import ConfigError, MesosActorError
-from mesos_actor.runtime.standard_streams import prepare
+from ...protocol.errors import ConfigError, MesosActorError
+from ...runtime.standard_streams import prepare
+from .config import load_config
+from .process import Daemon
 
 
 def main() -> int:

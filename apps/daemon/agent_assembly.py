@@ -11,46 +11,48 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mesos_actor._version import __version__
-from mesos_actor.actors.agent import Agent
-from mesos_actor.actors.agent_parts.client_requests import timed_team
-from mesos_actor.apps.daemon.executor_keys import ExecutorKeys, KeptKeys
-from mesos_actor.apps.daemon.start_config import StartConfig
-from mesos_actor.isolation.checks.probers import checks_port
-from mesos_actor.isolation.composing import ComposingContainerizer
-from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
-from mesos_actor.isolation.containerizers import find
-from mesos_actor.isolation.disk.ledger import DiskLedger
-from mesos_actor.isolation.disk.room import disk_room
-from mesos_actor.isolation.disk.volumes import VolumesPort, check_disks
-from mesos_actor.isolation.exec_sessions.port import ExecPort
-from mesos_actor.isolation.host_resources import detect, measure
-from mesos_actor.isolation.launcher.process_tree import boot_id
-from mesos_actor.isolation.output.watch import BoundedOutput, OutputWatch
-from mesos_actor.isolation.pipeline.downloads import Downloads
-from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
-from mesos_actor.isolation.privacy.cleanup import PrivacyCleanup
-from mesos_actor.isolation.sandbox import FileSandbox
-from mesos_actor.isolation.selection import Choice, choose
-from mesos_actor.isolation.unenforced import unenforced
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import ContainerId, address
-from mesos_actor.protocol.messages.values import OutputLimit
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.runtime.config_values import master_addresses
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.loop import Runtime
-from mesos_actor.runtime.work_directory import location_of
-from mesos_actor.transport.security import Keys, user_key_dir
-from mesos_actor.transport.zmq import ZmqTransport
+
+from ...actors.agent import Agent
+from ...actors.agent_parts.client_requests import timed_team
+from ...features.history.accountant import Accountant
+from ...isolation.checks.probers import checks_port
+from ...isolation.composing import ComposingContainerizer
+from ...isolation.containerizer import Containerizer, ContainerizerConfig
+from ...isolation.containerizers import find
+from ...isolation.disk.ledger import DiskLedger
+from ...isolation.disk.room import disk_room
+from ...isolation.disk.volumes import VolumesPort, check_disks
+from ...isolation.exec_sessions.port import ExecPort
+from ...isolation.host_resources import detect, measure
+from ...isolation.launcher.process_tree import boot_id
+from ...isolation.output.watch import BoundedOutput, OutputWatch
+from ...isolation.pipeline.downloads import Downloads
+from ...isolation.pipeline.fetch import Hidden, Sources
+from ...isolation.privacy.cleanup import PrivacyCleanup
+from ...isolation.sandbox import FileSandbox
+from ...isolation.selection import Choice, choose
+from ...isolation.unenforced import unenforced
+from ...protocol import environment
+from ...protocol.errors import ConfigError
+from ...protocol.ids import ContainerId, address
+from ...protocol.messages.values import OutputLimit
+from ...protocol.resources.bundle import Resources
+from ...runtime.config_values import master_addresses
+from ...runtime.logs import Log
+from ...runtime.loop import Runtime
+from ...runtime.work_directory import location_of
+from ...transport.security import Keys, user_key_dir
+from ...transport.zmq import ZmqTransport
+from .executor_keys import ExecutorKeys, KeptKeys
+from .start_config import StartConfig
 
 if TYPE_CHECKING:
-    from mesos_actor.apps.daemon.agent_http import AgentHttp
+    from .agent_http import AgentHttp
 
 
 def isolation_of(config: StartConfig, has_master: bool) -> Choice:
     """Choose the task isolation. Raises ConfigError."""
-    from mesos_actor.isolation.cgroups.host import find
+    from ...isolation.cgroups.host import find
 
     missing = () if config.isolation == "process" else find(config.cgroup_root).missing
     choice = choose(config.isolation, trial=has_master, missing=missing)
@@ -94,7 +96,7 @@ class AgentAssembly:
         containers = self._containerizer(choice.name, work_dir, detected.resources)
         sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups")
         if config.http:
-            from mesos_actor.apps.daemon.agent_http import AgentHttp
+            from .agent_http import AgentHttp
 
             self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
         runtime.add_port("containerizer", KeptKeys(containers, self._executor_keys))
@@ -119,7 +121,11 @@ class AgentAssembly:
             )
             host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking, measured.usable_cpus)
             settings = self.config.agent_settings(detected.resources, masters, __version__, *host, room)
-            made = Agent(settings) if self.http is None else self.http.agent(settings, self._transport().node)
+            made = (
+                Agent(settings, (Accountant,))
+                if self.http is None
+                else self.http.agent(settings, self._transport().node)
+            )
             self._transport().known_teams["agent"] = partial(timed_team, made.workload)
             return made
 
@@ -134,7 +140,7 @@ class AgentAssembly:
 
     def _containerizer(self, isolation: str, work_dir: Path, resources: Resources) -> Containerizer:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
-        from mesos_actor.isolation.cgroups.cgroup import CgroupError
+        from ...isolation.cgroups.cgroup import CgroupError
 
         settings, hidden = self.config.agent_settings(Resources()), self._hidden(resources)
         config = ContainerizerConfig(

@@ -8,27 +8,29 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_parts.client_requests import timed_team
-from mesos_actor.actors.http_agent import HttpAgent
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.apps.daemon.process_metrics import of_agent
-from mesos_actor.apps.daemon.start_config import StartConfig
-from mesos_actor.apps.gateway.agent_server import AgentServer
-from mesos_actor.apps.gateway.credentials import Credentials
-from mesos_actor.apps.gateway.executor_credentials import ExecutorCredentials, KeysOf, executor_token
-from mesos_actor.apps.gateway.host import HostLoadPort
-from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
-from mesos_actor.apps.gateway.socket_holders import SocketHolders
-from mesos_actor.apps.gateway.team_meter import TeamMeter
-from mesos_actor.apps.gateway.tls import Tls
-from mesos_actor.isolation.launcher.wire import LOCK_NAME
-from mesos_actor.isolation.network.isolator import routed_address
-from mesos_actor.isolation.sandbox_browser import SandboxBrowser
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import ContainerId, Node, Principal
-from mesos_actor.runtime.loop import Runtime
-from mesos_actor.transport.security import Keys
+from ...actors.agent import Agent
+from ...actors.agent_parts.client_requests import timed_team
+from ...actors.settings import AgentSettings
+from ...features.gateway.shell.agent_server import AgentServer
+from ...features.gateway.shell.credentials import Credentials
+from ...features.gateway.shell.executor_credentials import ExecutorCredentials, KeysOf, executor_token
+from ...features.gateway.shell.host import HostLoadPort
+from ...features.gateway.shell.socket_holders import SocketHolders
+from ...features.gateway.shell.team_meter import TeamMeter
+from ...features.gateway.shell.tls import Tls
+from ...features.history.accountant import Accountant
+from ...features.mesos_api.http_agent import AgentApis
+from ...features.mesos_api.shell.libprocess_port import LibprocessPort
+from ...isolation.launcher.wire import LOCK_NAME
+from ...isolation.network.isolator import routed_address
+from ...isolation.sandbox_browser import SandboxBrowser
+from ...protocol import environment
+from ...protocol.errors import ConfigError
+from ...protocol.ids import ContainerId, Node, Principal
+from ...runtime.loop import Runtime
+from ...transport.security import Keys
+from .process_metrics import of_agent
+from .start_config import StartConfig
 
 DEFAULT_PORT = 5051
 LOOPBACK = "127.0.0.1"
@@ -60,7 +62,7 @@ class AgentHttp:
         self.endpoint = ""
         self._work_dir = work_dir
         self._keys = keys
-        self._agent: HttpAgent | None = None
+        self._agent: Agent | None = None
         port = http_port_of(config)
         others = Credentials(
             None if keys is None else keys.authorized, config.http_trust, (config.hostname, config.advertise)
@@ -85,11 +87,13 @@ class AgentHttp:
         runtime.add_port("libprocess", LibprocessPort(AgentServer.actor))
         runtime.add_port("files", SandboxBrowser(work_dir))
 
-    def agent(self, settings: AgentSettings, node: Node) -> HttpAgent:
+    def agent(self, settings: AgentSettings, node: Node) -> Agent:
         """Return a new incarnation of the agent, whose process is `node`."""
         self.endpoint = f"{LOOPBACK if self._keys is None else _host_of(node)}:{self._server.port}"
         self._server.disconnect_clients()
-        self._agent = HttpAgent(replace(settings, http_endpoint=self.endpoint), str(self._work_dir))
+        self._agent = Agent(
+            replace(settings, http_endpoint=self.endpoint), (Accountant, partial(AgentApis, str(self._work_dir)))
+        )
         return self._agent
 
     def executor_environment(self, keys: Keys, container_id: ContainerId) -> dict[str, str]:

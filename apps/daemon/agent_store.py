@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from mesos_actor.isolation.launcher.container import running_in
-from mesos_actor.protocol.errors import ConfigError, DiskFull, StorageError
-from mesos_actor.runtime.store import SqliteStore, lock_directory
-from mesos_actor.runtime.store_seals import NAMED, REPAIR
+from ...isolation.launcher.container import running_in
+from ...protocol.errors import ConfigError, DiskFull, StorageError
+from ...runtime.store import SqliteStore, lock_directory
+from ...runtime.store_seals import NAMED, REPAIR
 
 LOCK_ENDING = ".lock"
 

@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from mesos_actor.apps.daemon.config import ProcessRole, StartConfig, own_hosts, own_master
-from mesos_actor.apps.daemon.master_gateway import check_certificate
-from mesos_actor.protocol.errors import ConfigError, MesosActorError
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.runtime.config_values import host_and_port
-from mesos_actor.runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
-from mesos_actor.transport.security import load_keys, user_key_dir
+from ...protocol.errors import ConfigError, MesosActorError
+from ...protocol.messages.location import Location
+from ...runtime.config_values import host_and_port
+from ...runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
+from ...transport.security import load_keys, user_key_dir
+from .config import ProcessRole, StartConfig, own_hosts, own_master
+from .master_gateway import check_certificate
 
 
 class Finding(NamedTuple):
@@ -74,7 +74,7 @@ def _port(config: StartConfig, part: ProcessRole) -> Said:
 
 def _agent_http_port(config: StartConfig, _part: ProcessRole) -> Said:
     if config.http:
-        from mesos_actor.apps.daemon.agent_http import http_port_of
+        from .agent_http import http_port_of
 
         yield from _probe(config, "agent_http_port", http_port_of(config))
 
@@ -114,8 +114,8 @@ def _settings(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _registry(config: StartConfig, part: ProcessRole) -> Said:
-    from mesos_actor.raft.log import identity_in
-    from mesos_actor.raft.open_directory import check_start, names_of
+    from ...raft.log import identity_in
+    from ...raft.open_directory import check_start, names_of
 
     directory = config.directory(part.role)
     identity = identity_in(directory / REGISTRY_DIRECTORY)
@@ -125,8 +125,8 @@ def _registry(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _isolation(config: StartConfig, part: ProcessRole) -> Said:
-    from mesos_actor.apps.daemon.agent_assembly import isolation_of
-    from mesos_actor.isolation.containerizers import find
+    from ...isolation.containerizers import find
+    from .agent_assembly import isolation_of
 
     choice = isolation_of(config, part.role == "both")
     for name in config.containerizers:
@@ -135,14 +135,14 @@ def _isolation(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _disk_image(config: StartConfig, part: ProcessRole) -> Said:
-    from mesos_actor.isolation.disk.image import needs_image
+    from ...isolation.disk.image import needs_image
 
     if needs_image(config.directory(part.role), config.disk_image):
         yield "ok", "will be created; the detected disk is then that of the image"
 
 
 def _resources(config: StartConfig, part: ProcessRole) -> Said:
-    from mesos_actor.isolation.host_resources import detect, measure
+    from ...isolation.host_resources import detect, measure
 
     detected = detect(config.resources, measure(config.directory(part.role)), without=sorted(config.without))
     yield "ok", str(detected.resources)

@@ -20,23 +20,23 @@ from urllib.parse import unquote
 
 import msgspec
 
-from mesos_actor.actors.settings import AgentSettings, MasterSettings
-from mesos_actor.apps.daemon.role import ProcessRole, own_hosts, own_master, part_of
-from mesos_actor.apps.daemon.start_config import ENVIRONMENT_PREFIX, RoleAs, StartConfig, resources_text
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import ConfigError, InvalidInput
-from mesos_actor.protocol.resources import text as resource_text
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
-from mesos_actor.protocol.validation.container import VOLUME_NAME
-from mesos_actor.runtime import config_values
-from mesos_actor.runtime.config_values import (
+from ...actors.settings import AgentSettings, MasterSettings
+from ...protocol import environment
+from ...protocol.errors import ConfigError, InvalidInput
+from ...protocol.resources import text as resource_text
+from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.validation.container import VOLUME_NAME
+from ...runtime import config_values
+from ...runtime.config_values import (
     DEFAULT_MASTER_PORT,
     master_addresses,
     nearest,
     parse_masters,
     refused,
 )
-from mesos_actor.runtime.logs import Level
+from ...runtime.logs import Level
+from .role import ProcessRole, own_hosts, own_master, part_of
+from .start_config import ENVIRONMENT_PREFIX, RoleAs, StartConfig, resources_text
 
 __all__ = [
     "DEFAULT_MASTER_PORT",
@@ -151,7 +151,7 @@ def _tls_mode(where: str, value: object) -> str:
 
 
 def _trust_rules(where: str, value: object) -> tuple[str, ...]:
-    from mesos_actor.apps.gateway.credentials import parse_trust
+    from ...features.gateway.shell.credentials import parse_trust
 
     rules = _items(where, value)
     for rule in rules:

@@ -6,21 +6,21 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mesos_actor.apps.daemon.config import ProcessRole, StartConfig, own_hosts, own_master
-from mesos_actor.apps.daemon.own_address import bracketed, own_address
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import node_of
-from mesos_actor.runtime.checksummed import Unusable, seal_line, unseal_line
-from mesos_actor.runtime.config_values import host_and_port, master_addresses
-from mesos_actor.runtime.logs import Level, Log
-from mesos_actor.runtime.reserve import Reserve
-from mesos_actor.transport.security import Keys, user_key_dir
-from mesos_actor.transport.settings import MASTER_TRANSPORT
-from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.zmq import ZmqTransport
+from ...protocol.errors import ConfigError
+from ...protocol.ids import node_of
+from ...runtime.checksummed import Unusable, seal_line, unseal_line
+from ...runtime.config_values import host_and_port, master_addresses
+from ...runtime.logs import Level, Log
+from ...runtime.reserve import Reserve
+from ...transport.security import Keys, user_key_dir
+from ...transport.settings import MASTER_TRANSPORT
+from ...transport.transport import Deliver, LinkLost
+from ...transport.zmq import ZmqTransport
+from .config import ProcessRole, StartConfig, own_hosts, own_master
+from .own_address import bracketed, own_address
 
 if TYPE_CHECKING:
-    from mesos_actor.apps.port_sharing.shared_port import SharedPort
+    from ...features.gateway.shell.port_sharing.shared_port import SharedPort
 
 LOOPBACK = "127.0.0.1"
 KEY_TROUBLE = ("handshakes_failed", "refused.by-peer")
@@ -77,7 +77,7 @@ class Listener:
     def _open_at(self, deliver: Deliver, lost: LinkLost, listen: str, advertise: str) -> ZmqTransport:
         behind = ""
         if self.config.http and self.part.role != "agent":
-            from mesos_actor.apps.port_sharing.shared_port import SharedPort
+            from ...features.gateway.shell.port_sharing.shared_port import SharedPort
 
             self.close_shared_port()  # left over from a start that failed on a full disk
             self.shared_port = SharedPort(listen, self.log)

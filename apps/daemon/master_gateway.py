@@ -6,10 +6,10 @@ import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from mesos_actor.apps.daemon.role import ProcessRole
-from mesos_actor.apps.daemon.start_config import StartConfig
-from mesos_actor.runtime.logs import Log
-from mesos_actor.transport.security import Keys, user_key_dir
+from ...runtime.logs import Log
+from ...transport.security import Keys, user_key_dir
+from .role import ProcessRole
+from .start_config import StartConfig
 
 
 @contextlib.asynccontextmanager
@@ -24,7 +24,7 @@ async def master_gateway(
     if not config.http or part.role == "agent":
         yield
         return
-    from mesos_actor.apps.gateway.supervisor import GatewayConfig, GatewaySupervisor
+    from ..gateway.supervisor import GatewayConfig, GatewaySupervisor
 
     own = node.removeprefix("tcp://")
     others = [one for one in config.masters if one != own] if len(config.masters) > 1 else []
@@ -46,6 +46,6 @@ async def master_gateway(
 def check_certificate(config: StartConfig) -> None:
     """Raise ConfigError if the gateway is to serve TLS and could not. Its own process would fail again and again."""
     if config.http_tls != "off":
-        from mesos_actor.apps.gateway.tls import Tls
+        from ...features.gateway.shell.tls import Tls
 
         Tls(config.key_dir or user_key_dir(), required=False)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import socket
 
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.runtime.config_values import host_and_port
+from ...protocol.errors import ConfigError
+from ...runtime.config_values import host_and_port
 
 
 def bracketed(host: str) -> str:

@@ -17,24 +17,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mesos_actor._version import __version__
-from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY
-from mesos_actor.actors.reservations.agent_resources import RESOURCES_KEY
-from mesos_actor.apps.daemon.config import ProcessRole, StartConfig, own_hosts, own_master, part_of
-from mesos_actor.apps.daemon.listener import Listener
-from mesos_actor.apps.daemon.master_gateway import check_certificate, master_gateway
-from mesos_actor.apps.daemon.reload import SettingsPort
-from mesos_actor.apps.daemon.systemd import notify_ready, take_notify_socket
-from mesos_actor.protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
-from mesos_actor.protocol.ids import Address, local
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.loop import Runtime, RuntimeSettings
-from mesos_actor.runtime.loop_signals import loop_signals
-from mesos_actor.runtime.reserve import REFUSED, Reserve, remedy
-from mesos_actor.runtime.standard_streams import say
-from mesos_actor.runtime.store import SqliteStore
-from mesos_actor.runtime.work_directory import (
+
+from ...actors.agent_parts.registration import IDENTITY_KEY
+from ...actors.reservations.agent_resources import RESOURCES_KEY
+from ...protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
+from ...protocol.ids import Address, local
+from ...protocol.messages.location import Location
+from ...protocol.resources.bundle import Resources
+from ...runtime.logs import Log
+from ...runtime.loop import Runtime, RuntimeSettings
+from ...runtime.loop_signals import loop_signals
+from ...runtime.reserve import REFUSED, Reserve, remedy
+from ...runtime.standard_streams import say
+from ...runtime.store import SqliteStore
+from ...runtime.work_directory import (
     REGISTRY_DIRECTORY,
     STORE_FILE,
     check_copied_volumes,
@@ -43,18 +39,23 @@ from mesos_actor.runtime.work_directory import (
     forget_copied_launcher,
     location_of,
 )
-from mesos_actor.transport import descriptors
-from mesos_actor.transport.clock import FULL_COLLECTIONS
-from mesos_actor.transport.codec import build_frame_decoder
-from mesos_actor.transport.security import Keys, choose_keys
-from mesos_actor.transport.transport import Deliver, LinkLost
-from mesos_actor.transport.zmq import ZmqTransport
+from ...transport import descriptors
+from ...transport.clock import FULL_COLLECTIONS
+from ...transport.codec import build_frame_decoder
+from ...transport.security import Keys, choose_keys
+from ...transport.transport import Deliver, LinkLost
+from ...transport.zmq import ZmqTransport
+from .config import ProcessRole, StartConfig, own_hosts, own_master, part_of
+from .listener import Listener
+from .master_gateway import check_certificate, master_gateway
+from .reload import SettingsPort
+from .systemd import notify_ready, take_notify_socket
 
 if TYPE_CHECKING:
-    from mesos_actor.apps.daemon.agent_assembly import AgentAssembly
-    from mesos_actor.isolation.disk.space import DiskSpacePort
-    from mesos_actor.raft.node import RegistryPort
-    from mesos_actor.runtime.history.port import HistoryPort
+    from ...features.history.shell.port import HistoryPort
+    from ...isolation.disk.space import DiskSpacePort
+    from ...raft.node import RegistryPort
+    from .agent_assembly import AgentAssembly
 
 GC_AFTER = 50_000
 """Net object allocations after which the garbage collector looks for cycles."""
@@ -148,19 +149,19 @@ class Daemon:
         return runtime
 
     def _store(self, path: Path) -> SqliteStore:
-        from mesos_actor.isolation.disk.image import mount_image
+        from ...isolation.disk.image import mount_image
 
         mount_image(path.parent, self.config.disk_image)
         if self.part.role == "both":
             return SqliteStore(path, self.reserve.give_up)
-        from mesos_actor.apps.daemon.agent_store import open_agents_store, replaced_store
+        from .agent_store import open_agents_store, replaced_store
 
         if self.config.replace:
             return replaced_store(path, self.reserve.give_up)
         return open_agents_store(path, path.parent / "launcher", self.reserve.give_up)
 
     def _add_disk(self, runtime: Runtime, work_dir: Path) -> None:
-        from mesos_actor.isolation.disk.space import DiskSpacePort
+        from ...isolation.disk.space import DiskSpacePort
 
         self.disk = DiskSpacePort(work_dir, self.reserve, self._disk_low_bytes())
         if self.agent is not None:
@@ -181,11 +182,11 @@ class Daemon:
         if self.agent is not None:
             self.agent.reload(config)
         if self.registry is not None:
-            from mesos_actor.raft.node_settings import NodeSettings
+            from ...raft.node_settings import NodeSettings
 
             self.registry.use_settings(NodeSettings().with_master(config.master))
         if self.history is not None:
-            from mesos_actor.apps.history.assembly import retention_of
+            from .history import retention_of
 
             self.history.retention = retention_of(config)
 
@@ -194,14 +195,15 @@ class Daemon:
         return self.listener.transport
 
     def _add_master(self, runtime: Runtime) -> None:
-        from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-        from mesos_actor.actors.master import Master
-        from mesos_actor.actors.metrics.metered_master import MeteredMaster
-        from mesos_actor.apps.daemon.memory import return_long_blocks
-        from mesos_actor.apps.daemon.process_metrics import of_leader
-        from mesos_actor.apps.daemon.timed_allocator import TimedAllocator
-        from mesos_actor.apps.history.assembly import history_port
-        from mesos_actor.apps.schedulers.port import SchedulersPort
+        from ...actors.allocator.drf_allocator import DrfAllocator
+        from ...actors.master import Master
+        from ...features.extensions import MASTER_EXTENSIONS
+        from ...features.gateway.metrics.metered_master import MeteredMaster
+        from ...features.jobs.shell.port import SchedulersPort
+        from .history import history_port
+        from .memory import return_long_blocks
+        from .process_metrics import of_leader
+        from .timed_allocator import TimedAllocator
 
         return_long_blocks()
         registry = self.registry = self._registry()
@@ -215,10 +217,12 @@ class Daemon:
         def master() -> Master:
             settings = self.config.master  # a reload may have changed them
             if not self.config.http:
-                made = Master(settings, lambda: DrfAllocator(share_permille), keeps_history)
+                made = Master(settings, lambda: DrfAllocator(share_permille), keeps_history, MASTER_EXTENSIONS)
             else:
                 measure = functools.partial(of_leader, runtime, registry, history)
-                made = MeteredMaster(settings, lambda: TimedAllocator(share_permille), measure, keeps_history)
+                made = MeteredMaster(
+                    settings, lambda: TimedAllocator(share_permille), measure, keeps_history, MASTER_EXTENSIONS
+                )
             made.cluster_keys = lambda: self._sealing_keys
             self._transport().teams = made
             # A follower has the table too, and must keep room for the connections of its next term.
@@ -230,14 +234,16 @@ class Daemon:
         runtime.add_port("registry", registry)
         if history is not None:
             runtime.add_port("history", history)
-        runtime.add_port("schedulers", SchedulersPort(self._transport, self.config.log_json))
+        runtime.add_port(
+            "schedulers", SchedulersPort(f"{__package__}.schedulers", self._transport, self.config.log_json)
+        )
         runtime.spawn("master", master)
 
     def _registry(self) -> RegistryPort:
-        from mesos_actor.apps.daemon.sync_thread import SyncThread
-        from mesos_actor.raft.background_sync import BackgroundSyncPort
-        from mesos_actor.raft.files import DirectoryFiles
-        from mesos_actor.raft.node_settings import NodeSettings
+        from ...raft.background_sync import BackgroundSyncPort
+        from ...raft.files import DirectoryFiles
+        from ...raft.node_settings import NodeSettings
+        from .sync_thread import SyncThread
 
         config, directory = self.config, self._directory() / REGISTRY_DIRECTORY
         return BackgroundSyncPort(
@@ -253,7 +259,7 @@ class Daemon:
         )
 
     def _add_agent(self, runtime: Runtime, work_dir: Path) -> None:
-        from mesos_actor.apps.daemon.agent_assembly import AgentAssembly
+        from .agent_assembly import AgentAssembly
 
         self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, self._transport)
         self.agent.add_to(runtime, work_dir, self.keys, self.listener.addresses(self.part.port)[0])

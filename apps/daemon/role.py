@@ -7,15 +7,15 @@ import socket
 from collections.abc import Collection
 from typing import Literal, NamedTuple
 
-from mesos_actor.apps.daemon.start_config import StartConfig
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.runtime.config_values import (
+from ...protocol.errors import ConfigError
+from ...runtime.config_values import (
     DEFAULT_MASTER_PORT,
     check_replicas,
     host_and_port,
     join_host_port,
     refused,
 )
+from .start_config import StartConfig
 
 
 class ProcessRole(NamedTuple):

@@ -7,14 +7,14 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesos_actor.actors.settings import AgentSettings, MasterSettings
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.messages.values import DiskRoom
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
-from mesos_actor.protocol.validation.network import DEFAULT_SUBNET, is_loopback
-from mesos_actor.runtime.config_values import host_and_port, master_addresses
-from mesos_actor.runtime.logs import Level
+from ...actors.settings import AgentSettings, MasterSettings
+from ...protocol.ids import Address
+from ...protocol.messages.location import Location
+from ...protocol.messages.values import DiskRoom
+from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.validation.network import DEFAULT_SUBNET, is_loopback
+from ...runtime.config_values import host_and_port, master_addresses
+from ...runtime.logs import Level
 
 ENVIRONMENT_PREFIX = "MESOS_ACTOR_"
 
@@ -47,7 +47,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     advertise: str = ""
     """The host that peers connect to; empty: derived from the route to the masters."""
     http: bool = False
-    """Serve Mesos' HTTP APIs: a master on its own port (apps/port_sharing), an agent on `agent_http_port`."""
+    """Serve Mesos' HTTP APIs: a master on its own port, an agent on `agent_http_port`."""
     agent_http_port: int | None = None
     """0: any free port. None: 5051, or any free port if `port` is 0."""
     hostname: str

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
-from mesos_actor.raft.background_sync import Action
+from ...raft.background_sync import Action
 
 
 class SyncThread:

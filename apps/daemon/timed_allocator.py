@@ -6,10 +6,10 @@ import random
 import time
 from collections import deque
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.master_parts.registry_client import MAX_SAMPLES
-from mesos_actor.actors.metrics.series import Histogram
+from ...actors.allocator.drf_allocator import DrfAllocator
+from ...actors.allocator.interface import Allocation
+from ...actors.master_parts.registry_client import MAX_SAMPLES
+from ...actors.metrics.series import Histogram
 
 
 class TimedAllocator(DrfAllocator):

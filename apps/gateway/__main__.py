@@ -2,6 +2,6 @@
 
 import sys
 
-from mesos_actor.apps.gateway.process import main
+from .process import main
 
 sys.exit(main())

@@ -12,25 +12,25 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.actors.gateway import GatewaySettings, MasterGateway
-from mesos_actor.apps.daemon.process_metrics import of_loop, of_process
-from mesos_actor.apps.gateway.credentials import Credentials
-from mesos_actor.apps.gateway.host import HostLoadPort
-from mesos_actor.apps.gateway.libprocess_port import LibprocessPort
-from mesos_actor.apps.gateway.sasl import SaslServer
-from mesos_actor.apps.gateway.supervisor import ANNOUNCE_VARIABLE, GatewayConfig
-from mesos_actor.apps.gateway.team_meter import TeamMeter
-from mesos_actor.apps.gateway.tls import ACCEPT_BATCH, Tls, turn_away
-from mesos_actor.apps.page.files import page_files
-from mesos_actor.apps.port_sharing.accepted import accepted_sockets
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.runtime.config_values import host_and_port, master_addresses
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.loop import Runtime
-from mesos_actor.runtime.session import dialling
-from mesos_actor.runtime.supervisor import Supervisor
-from mesos_actor.transport.clock import FULL_COLLECTIONS
-from mesos_actor.transport.security import load_keys
+from ...features.gateway.shell.credentials import Credentials
+from ...features.gateway.shell.host import HostLoadPort
+from ...features.gateway.shell.port_sharing.accepted import accepted_sockets
+from ...features.gateway.shell.team_meter import TeamMeter
+from ...features.gateway.shell.tls import ACCEPT_BATCH, Tls, turn_away
+from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
+from ...features.mesos_api.shell.libprocess_port import LibprocessPort
+from ...features.mesos_api.shell.sasl import SaslServer
+from ...features.page.shell.files import page_files
+from ...protocol.errors import MesosActorError
+from ...runtime.config_values import host_and_port, master_addresses
+from ...runtime.logs import Log
+from ...runtime.loop import Runtime
+from ...runtime.session import dialling
+from ...runtime.supervisor import Supervisor
+from ...transport.clock import FULL_COLLECTIONS
+from ...transport.security import load_keys
+from ..daemon.process_metrics import of_loop, of_process
+from .supervisor import ANNOUNCE_VARIABLE, GatewayConfig
 
 WARM_UP_S, WARM_UP_POLL_S = 2.0, 0.01
 """How long a new gateway waits for the leader's state before it takes connections, to spare early clients a 503."""
@@ -122,7 +122,7 @@ class Gateway:
                 await asyncio.sleep(0)  # read requests during a flood of connections, too
 
     async def _announce(self, url: str) -> None:
-        from mesos_actor.apps.gateway.zookeeper import announce
+        from ...features.mesos_api.shell.zookeeper import announce
 
         await announce(url, self._config.masters[0], self._actor.facts, self._log)
 

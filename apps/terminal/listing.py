@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from mesos_actor.apps.terminal.view import VIEW, View
+from .view import VIEW, View
 
 _OUTPUT = typer.Option(
     "--output",
@@ -43,7 +43,7 @@ def _with_options(command: Callable[..., None], **options: tuple[type, Any]) -> 
         token = VIEW.set(View(output == "wide", sort))
         try:
             if watch:
-                from mesos_actor.apps.terminal.screen import watch_command
+                from .screen import watch_command
 
                 watch_command(lambda: command(*arguments, **named))
             else:

@@ -13,9 +13,9 @@ import time
 import tty
 from collections.abc import Callable, Iterator
 
-from mesos_actor.apps.terminal.style import DIM, YELLOW, Style
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.runtime.standard_streams import complain
+from ...protocol.errors import MesosActorError
+from ...runtime.standard_streams import complain
+from .style import DIM, YELLOW, Style
 
 INTERVAL_S = 2.0
 ENTER, LEAVE = "\x1b[?1049h\x1b[?25l\x1b[?7l", "\x1b[?7h\x1b[?25h\x1b[?1049l"

@@ -10,9 +10,9 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from mesos_actor.apps.terminal.cells import Quantity, printable
-from mesos_actor.apps.terminal.style import BOLD, DIM, PLAIN, Style, colour_of, text_width
-from mesos_actor.protocol.errors import InvalidInput
+from ...protocol.errors import InvalidInput
+from .cells import Quantity, printable
+from .style import BOLD, DIM, PLAIN, Style, colour_of, text_width
 
 Row = Mapping[str, Any]
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from typing import NamedTuple
 
-from mesos_actor.apps.terminal.style import Style
-from mesos_actor.apps.terminal.table import Column, Row, sort_keys, sorted_rows, table_lines
+from .style import Style
+from .table import Column, Row, sort_keys, sorted_rows, table_lines
 
 
 class View(NamedTuple):

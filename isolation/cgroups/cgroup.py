@@ -18,9 +18,9 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.files import CgroupNode
-from mesos_actor.isolation.cgroups.limits import DEFAULTS, NOT_EVERYWHERE, Write
-from mesos_actor.isolation.cgroups.usage import CgroupTotals, CgroupUsage, totals_of, usage_of
+from .files import CgroupNode
+from .limits import DEFAULTS, NOT_EVERYWHERE, Write
+from .usage import CgroupTotals, CgroupUsage, totals_of, usage_of
 
 WAIT_S = 10.0
 """Timeout of a kill. A process in uninterruptible sleep exits only when it wakes up."""

@@ -19,16 +19,16 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupError
-from mesos_actor.isolation.cgroups.cpu_sets import NotEnoughProcessors, Processor, ProcessorPool, discover
-from mesos_actor.isolation.cgroups.files import CgroupNode
-from mesos_actor.isolation.cgroups.limits import Write, list_of
-from mesos_actor.isolation.cgroups.tree import CgroupTree
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
-from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
+from ..pipeline.records import Assigned, ContainerRecords
+from .cgroup import CgroupError
+from .cpu_sets import NotEnoughProcessors, Processor, ProcessorPool, discover
+from .files import CgroupNode
+from .limits import Write, list_of
+from .tree import CgroupTree
 
 CLEANUP_S = 10.0
 """Timeout for a container's remaining processes to exit, which they must before its processors are reassigned."""

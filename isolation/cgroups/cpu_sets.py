@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from mesos_actor.isolation.cgroups.limits import MAX_CPU
+from .limits import MAX_CPU
 
 MAX_NODES: Final = 1_024
 _NODE: Final = re.compile(r"node([0-9]{1,5})")

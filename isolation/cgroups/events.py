@@ -21,8 +21,8 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
-from mesos_actor.isolation.cgroups.files import CgroupNode
+from .cgroup import Cgroup, CgroupError
+from .files import CgroupNode
 
 READ_BYTES = 65_536
 MAX_READS = 64

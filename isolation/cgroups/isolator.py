@@ -17,16 +17,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
-from mesos_actor.isolation.cgroups.events import CgroupEvents, ForkRefused, OomKilled
-from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, UNLIMITED, DeviceLimit, Limits, Write, writes_of
-from mesos_actor.isolation.cgroups.oom_log import KernelLog
-from mesos_actor.isolation.cgroups.team_memory import TeamMemoryIsolator
-from mesos_actor.isolation.cgroups.team_weights import weighted_millicpus
-from mesos_actor.isolation.cgroups.tree import CgroupTree, team_key
-from mesos_actor.isolation.cgroups.usage import CgroupTotals
-from mesos_actor.isolation.disk.block_device import Disk, NoDisk, disk_for, disk_of
-from mesos_actor.isolation.pipeline.isolator import (
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer, Usage
+from ...protocol.messages.values import HugePages, Statistics, TaskLimits
+from ...protocol.validation.team_limits import default_pids
+from ..disk.block_device import Disk, NoDisk, disk_for, disk_of
+from ..pipeline.isolator import (
     BaseIsolator,
     Contribution,
     Ending,
@@ -34,11 +31,14 @@ from mesos_actor.isolation.pipeline.isolator import (
     IsolatorError,
     Limitation,
 )
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
-from mesos_actor.protocol.messages.values import HugePages, Statistics, TaskLimits
-from mesos_actor.protocol.validation.team_limits import default_pids
+from .cgroup import Cgroup, CgroupError
+from .events import CgroupEvents, ForkRefused, OomKilled
+from .limits import MEM_MIN_BYTES, UNLIMITED, DeviceLimit, Limits, Write, writes_of
+from .oom_log import KernelLog
+from .team_memory import TeamMemoryIsolator
+from .team_weights import weighted_millicpus
+from .tree import CgroupTree, team_key
+from .usage import CgroupTotals
 
 MIB = 1 << 20
 WATCH_AFTER_S = 1.0

@@ -24,8 +24,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.values import HugePages
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.values import HugePages
 
 UNLIMITED: Final = -1
 """An explicit "no limit", for fields whose default means something else. (Mesos: infinity)"""

@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Ending, IsolatorContext
-from mesos_actor.protocol.ids import ContainerId
+from ...protocol.ids import ContainerId
+from ..pipeline.isolator import BaseIsolator, Ending, IsolatorContext
 
 WAITS_S = (3.0, 5.0, 10.0, 20.0)
 """From SIGKILL to the first freeze, and between the later ones. A process that waits for a device never gets free."""

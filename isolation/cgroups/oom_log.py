@@ -18,7 +18,7 @@ from collections import deque
 
 import msgspec
 
-from mesos_actor.isolation.launcher.cgroup_members import key_of, keys_in
+from ..launcher.cgroup_members import key_of, keys_in
 
 RECORD_BYTES = 8_192
 """The most that one read of /dev/kmsg gives."""

@@ -13,15 +13,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup
-from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES
-from mesos_actor.isolation.cgroups.sockets import served_ports
-from mesos_actor.isolation.cgroups.usage import pinned_bytes
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Ending, IsolatorContext, Limitation
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.resources import ranges
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.resources import ranges
+from ..pipeline.isolator import BaseIsolator, Ending, IsolatorContext, Limitation
+from ..pipeline.threads import Threads
+from .cgroup import Cgroup
+from .limits import MEM_MIN_BYTES
+from .sockets import served_ports
+from .usage import pinned_bytes
 
 GRACE_S = 10.0
 """The length of a period. A container keeps what it had at any time of the period, so it has at most two to free it."""

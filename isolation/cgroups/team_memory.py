@@ -19,13 +19,9 @@ from dataclasses import dataclass
 from functools import partial
 from operator import methodcaller
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
-from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, Write
-from mesos_actor.isolation.cgroups.memory_ledger import FREE_BYTES, Account, MemoryLedger
-from mesos_actor.isolation.cgroups.reclaim import lower_limit, make_room
-from mesos_actor.isolation.cgroups.tree import CgroupTree, team_key
-from mesos_actor.isolation.cgroups.usage import held_bytes, pinned_bytes
-from mesos_actor.isolation.pipeline.isolator import (
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ..pipeline.isolator import (
     Contribution,
     Ending,
     IsolatorContext,
@@ -33,9 +29,13 @@ from mesos_actor.isolation.pipeline.isolator import (
     Limitation,
     Wait,
 )
-from mesos_actor.isolation.pipeline.periodic import Action, PeriodicIsolator
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from ..pipeline.periodic import Action, PeriodicIsolator
+from .cgroup import Cgroup, CgroupError
+from .limits import MEM_MIN_BYTES, Write
+from .memory_ledger import FREE_BYTES, Account, MemoryLedger
+from .reclaim import lower_limit, make_room
+from .tree import CgroupTree, team_key
+from .usage import held_bytes, pinned_bytes
 
 GRACE_S = 2.0
 """The time for the kernel or an executor to free an ended task's memory. It is short, because a new task may wait."""

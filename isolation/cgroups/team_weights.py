@@ -10,13 +10,13 @@ import asyncio
 import threading
 from collections import Counter
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupError
-from mesos_actor.isolation.cgroups.limits import MILLICPUS_PER_WEIGHT, WEIGHT_MAX, Write, weight_of
-from mesos_actor.isolation.cgroups.tree import CgroupTree
-from mesos_actor.isolation.launcher.cgroup_members import DYING_WEIGHT
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ..launcher.cgroup_members import DYING_WEIGHT
+from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext
+from .cgroup import CgroupError
+from .limits import MILLICPUS_PER_WEIGHT, WEIGHT_MAX, Write, weight_of
+from .tree import CgroupTree
 
 
 class TeamWeightsIsolator(BaseIsolator):

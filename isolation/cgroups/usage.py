@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from mesos_actor.isolation.cgroups.files import CgroupNode, Stall
+from .files import CgroupNode, Stall
 
 T = TypeVar("T")
 

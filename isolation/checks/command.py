@@ -9,13 +9,13 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.checks.port import Probe
-from mesos_actor.isolation.exec_sessions.session import SessionProcess
-from mesos_actor.isolation.exec_sessions.target import Targets
-from mesos_actor.protocol.errors import MesosActorError, Unavailable
-from mesos_actor.protocol.ids import OperationId
-from mesos_actor.protocol.messages.checks import StartCheck
-from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
+from ...protocol.errors import MesosActorError, Unavailable
+from ...protocol.ids import OperationId
+from ...protocol.messages.checks import StartCheck
+from ...protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
+from ..exec_sessions.session import SessionProcess
+from ..exec_sessions.target import Targets
+from .port import Probe
 
 MAX_COMMANDS = 128
 MAX_COMMANDS_PER_TENANT = 16

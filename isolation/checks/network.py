@@ -10,12 +10,12 @@ import socket
 import ssl
 from collections.abc import Generator
 
-from mesos_actor.isolation.checks.port import Probe
-from mesos_actor.isolation.checks.sockets import TaskSockets
-from mesos_actor.isolation.exec_sessions.target import Targets
-from mesos_actor.protocol.errors import Unavailable
-from mesos_actor.protocol.messages.check_values import HTTP, HTTPS, TCP
-from mesos_actor.protocol.messages.checks import StartCheck
+from ...protocol.errors import Unavailable
+from ...protocol.messages.check_values import HTTP, HTTPS, TCP
+from ...protocol.messages.checks import StartCheck
+from ..exec_sessions.target import Targets
+from .port import Probe
+from .sockets import TaskSockets
 
 MAX_RESPONSE_BYTES = 64 << 10
 MAX_READS = 16

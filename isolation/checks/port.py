@@ -11,12 +11,12 @@ from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
 from typing import Protocol
 
-from mesos_actor.protocol.errors import Unavailable
-from mesos_actor.protocol.ids import Address, ContainerId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck, StopChecks
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.senders import Sender, may_send
+from ...protocol.errors import Unavailable
+from ...protocol.ids import Address, ContainerId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.checks import ProbeResult, StartCheck, StopChecks
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartCheck, StopChecks), Sender.PORT)
 MIN_POLL_MS = 10

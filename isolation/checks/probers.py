@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from mesos_actor.isolation.checks.port import ChecksPort, Prober
-from mesos_actor.protocol.messages.check_values import COMMAND
-from mesos_actor.protocol.messages.checks import StartCheck
+from ...protocol.messages.check_values import COMMAND
+from ...protocol.messages.checks import StartCheck
+from .port import ChecksPort, Prober
 
 
 def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
@@ -15,9 +15,9 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
 
     def make_prober(order: StartCheck) -> Prober:
         # Imported here, so that an agent without checks does not load TLS.
-        from mesos_actor.isolation.checks.command import CommandProber
-        from mesos_actor.isolation.checks.network import NetworkProber
-        from mesos_actor.isolation.exec_sessions.target import Targets
+        from ..exec_sessions.target import Targets
+        from .command import CommandProber
+        from .network import NetworkProber
 
         targets = Targets(work_dir, has_cgroups)
         return CommandProber(order, targets, running) if order.check.kind == COMMAND else NetworkProber(order, targets)

@@ -14,10 +14,10 @@ import sys
 from collections.abc import Generator
 from pathlib import Path
 
-from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNET, setns
-from mesos_actor.isolation.exec_sessions.target import Targets
-from mesos_actor.protocol.errors import MesosActorError, Unavailable
-from mesos_actor.protocol.messages.checks import StartCheck
+from ...protocol.errors import MesosActorError, Unavailable
+from ...protocol.messages.checks import StartCheck
+from ..confinement.syscalls import CLONE_NEWNET, setns
+from ..exec_sessions.target import Targets
 
 BATCH_SOCKETS = 32
 OWN_NAMESPACE = Path("/proc/thread-self/ns/net")

@@ -50,12 +50,12 @@ import os
 from contextlib import ExitStack, nullcontext
 from typing import Any
 
-from mesos_actor.isolation.confinement import mounts, namespaces, privileges, terminal, wait_loops
-from mesos_actor.isolation.confinement.syscalls import processor_error
-from mesos_actor.isolation.disk.exemption import within_quotas
-from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
-from mesos_actor.isolation.launcher.spawn import SpawnError
-from mesos_actor.isolation.privacy import hiding
+from ..disk.exemption import within_quotas
+from ..inside import ROOT_LINKS, open_inside
+from ..launcher.spawn import SpawnError
+from ..privacy import hiding
+from . import mounts, namespaces, privileges, terminal, wait_loops
+from .syscalls import processor_error
 
 KNOWN = frozenset(
     (

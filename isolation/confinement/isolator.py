@@ -20,8 +20,37 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.isolation.confinement.name_files import name_volumes
-from mesos_actor.isolation.confinement.plan import (
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.values import ContainerSpec
+from ...protocol.messages.values import Volume as HostVolume
+from ...protocol.validation import capabilities
+from ...protocol.validation.container import DOCKER
+from ...protocol.validation.image_reference import parse_image_reference
+from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
+from ..images.caches import ImageCaches
+from ..images.config import ImageRun, resolve_user, run_in_image
+from ..images.copy import copy_rootfs
+from ..images.errors import ImageError
+from ..images.garbage import IMAGES_MAX_BYTES
+from ..images.layer import unpack_apart
+from ..images.pull import provide
+from ..images.registry import RegistryOptions
+from ..images.rootfs import RootfsPlan, StoredLayer, is_in, text_of
+from ..images.store import MAX_IMAGE_BYTES, ImageStore
+from ..images.unpack import Unpacked
+from ..network.isolator import RESOLVER, Joined
+from ..outlet import Outlet, connecting_from
+from ..pipeline.command import CommandError, as_host_user, directory_of, host_identity, owner_of
+from ..pipeline.fetch import AnyReader, Hidden, PrivateReader
+from ..pipeline.group_volumes import source_of
+from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
+from ..pipeline.paths import directory_name, roots_of
+from ..pipeline.volume_paths import hand_over
+from ..removal import remove_all
+from .name_files import name_volumes
+from .plan import (
     MAX_OPTION_BYTES,
     Confinement,
     IdMap,
@@ -30,35 +59,6 @@ from mesos_actor.isolation.confinement.plan import (
     Volume,
     fields_of,
 )
-from mesos_actor.isolation.images.caches import ImageCaches
-from mesos_actor.isolation.images.config import ImageRun, resolve_user, run_in_image
-from mesos_actor.isolation.images.copy import copy_rootfs
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.garbage import IMAGES_MAX_BYTES
-from mesos_actor.isolation.images.layer import unpack_apart
-from mesos_actor.isolation.images.pull import provide
-from mesos_actor.isolation.images.registry import RegistryOptions
-from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer, is_in, text_of
-from mesos_actor.isolation.images.store import MAX_IMAGE_BYTES, ImageStore
-from mesos_actor.isolation.images.unpack import Unpacked
-from mesos_actor.isolation.network.isolator import RESOLVER, Joined
-from mesos_actor.isolation.outlet import Outlet, connecting_from
-from mesos_actor.isolation.pipeline.command import CommandError, as_host_user, directory_of, host_identity, owner_of
-from mesos_actor.isolation.pipeline.fetch import AnyReader, Hidden, PrivateReader
-from mesos_actor.isolation.pipeline.group_volumes import source_of
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
-from mesos_actor.isolation.pipeline.paths import directory_name, roots_of
-from mesos_actor.isolation.pipeline.volume_paths import hand_over
-from mesos_actor.isolation.removal import remove_all
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import ContainerSpec
-from mesos_actor.protocol.messages.values import Volume as HostVolume
-from mesos_actor.protocol.validation import capabilities
-from mesos_actor.protocol.validation.container import DOCKER
-from mesos_actor.protocol.validation.image_reference import parse_image_reference
-from mesos_actor.protocol.validation.network import BRIDGE, DEFAULT_SUBNET
 
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""

@@ -18,15 +18,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.confinement.syscalls import (
+from ..inside import INNER_LINKS, ROOT_LINKS, make_inside, open_inside
+from ..launcher.spawn import SpawnError
+from . import syscalls as linux_calls
+from .syscalls import (
     MOUNT_ATTR_NODEV,
     MOUNT_ATTR_NOEXEC,
     MOUNT_ATTR_NOSUID,
     MOUNT_ATTR_RDONLY,
 )
-from mesos_actor.isolation.inside import INNER_LINKS, ROOT_LINKS, make_inside, open_inside
-from mesos_actor.isolation.launcher.spawn import SpawnError
 
 _NO_SUID_DEV = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV
 _DATA = _NO_SUID_DEV | MOUNT_ATTR_NOEXEC

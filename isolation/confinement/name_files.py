@@ -10,8 +10,8 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
-from mesos_actor.isolation.confinement.plan import Confinement, Volume
-from mesos_actor.isolation.network.isolator import RESOLVER
+from ..network.isolator import RESOLVER
+from .plan import Confinement, Volume
 
 HOSTS = "/etc/hosts"
 LOCALHOST = b"127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"

@@ -27,9 +27,9 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.confinement.wait_loops import FAILED, PASSED_ON, be_init, be_waiter
-from mesos_actor.isolation.launcher.spawn import SpawnError
+from ..launcher.spawn import SpawnError
+from . import syscalls as linux_calls
+from .wait_loops import FAILED, PASSED_ON, be_init, be_waiter
 
 KINDS = {
     "user": linux_calls.CLONE_NEWUSER,

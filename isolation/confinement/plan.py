@@ -15,12 +15,12 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from mesos_actor.isolation.confinement import seccomp
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.values import RLimit
-from mesos_actor.protocol.validation import capabilities
-from mesos_actor.protocol.validation.container import hostname_error
-from mesos_actor.protocol.validation.rlimits import rlimits_error
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.values import RLimit
+from ...protocol.validation import capabilities
+from ...protocol.validation.container import hostname_error
+from ...protocol.validation.rlimits import rlimits_error
+from . import seccomp
 
 MAX_VOLUMES: Final = 256
 MAX_DEVICES: Final = 64

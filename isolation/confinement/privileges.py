@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.launcher.spawn import SpawnError
-from mesos_actor.isolation.privacy.hiding import enter_landlock_domain
+from ..launcher.spawn import SpawnError
+from ..privacy.hiding import enter_landlock_domain
+from . import syscalls as linux_calls
 
 MAX_CAPABILITIES = 64
 """The kernel's sets are of 64 bits; about 41 are in use."""

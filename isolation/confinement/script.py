@@ -19,8 +19,8 @@ import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple, NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.launcher import machine_code
+from ..launcher import machine_code
+from . import syscalls as linux_calls
 
 _CODE = bytes.fromhex(
     "4889fb"  # mov rbx, rdi              the first step

@@ -16,8 +16,8 @@ import struct
 from collections.abc import Iterable
 from typing import NamedTuple, NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.confinement.script import COMPUTE, SIGSET_BYTES, Address, Field, Script, Step, Variable
+from . import syscalls as linux_calls
+from .script import COMPUTE, SIGSET_BYTES, Address, Field, Script, Step, Variable
 
 FAILED = 127
 """The exit status of a helper that cannot go on."""

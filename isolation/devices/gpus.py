@@ -19,9 +19,9 @@ from typing import Final
 
 import msgspec
 
-from mesos_actor.isolation.confinement.plan import Device
-from mesos_actor.isolation.devices.filter import DeviceRule
-from mesos_actor.protocol.errors import InvalidInput
+from ...protocol.errors import InvalidInput
+from ..confinement.plan import Device
+from .filter import DeviceRule
 
 MAX_GPUS: Final = 64
 """Maximum GPUs discovered per host. As of 2026, hosts have at most 16."""

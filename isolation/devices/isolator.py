@@ -13,14 +13,14 @@ import threading
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.cgroup import CgroupError
-from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule, attach, program_of
-from mesos_actor.isolation.devices.gpus import Gpu, GpuPool, NotEnoughGpus
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
-from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ..cgroups.cgroup import CgroupError
+from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
+from ..pipeline.records import Assigned, ContainerRecords
+from .filter import DEFAULT_RULES, DeviceRule, attach, program_of
+from .gpus import Gpu, GpuPool, NotEnoughGpus
 
 GPU_VARIABLE = "MESOS_ACTOR_GPUS"
 """The comma-separated PCI addresses of the container's GPUs."""

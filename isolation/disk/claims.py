@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from mesos_actor.isolation.disk.fullness import ROOM, Space, marks
-from mesos_actor.isolation.images.garbage import fair_level
-from mesos_actor.protocol.messages.containers import DiskShortage
-from mesos_actor.protocol.sandbox_age import HEADROOM_PERMILLE
+from ...protocol.messages.containers import DiskShortage
+from ...protocol.sandbox_age import HEADROOM_PERMILLE
+from ..images.garbage import fair_level
+from .fullness import ROOM, Space, marks
 
 UNLENT_SHARE = 8
 """One part in this many is not lent, so that most launches need no new division."""

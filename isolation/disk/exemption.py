@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from mesos_actor.isolation.confinement.syscalls import set_capabilities
+from ..confinement.syscalls import set_capabilities
 
 _SYS_RESOURCE = 1 << 24
 

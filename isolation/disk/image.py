@@ -14,10 +14,10 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, shown_size
-from mesos_actor.isolation.disk.quota import why_no_quotas
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.runtime.work_directory import IMAGE_FILE
+from ...protocol.errors import ConfigError
+from ...runtime.work_directory import IMAGE_FILE
+from .limit import BYTES_PER_INODE, shown_size
+from .quota import why_no_quotas
 
 TIMEOUT_S = 240.0
 """Limit on each program, below the start timeout of the systemd unit."""

@@ -28,13 +28,11 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.isolation.disk.ledger import DiskLedger
-from mesos_actor.isolation.disk.limit import TEAM_PROJECTS, disk_limitation
-from mesos_actor.isolation.disk.projects import DiskProjects
-from mesos_actor.isolation.disk.quota import ProjectQuotas
-from mesos_actor.isolation.disk.scanner import Look, LoopSchedule, Round, Schedule, Target
-from mesos_actor.isolation.disk.usage import DiskUsage, measured
-from mesos_actor.isolation.pipeline.isolator import (
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer, Usage
+from ...protocol.ports import TimerHandle
+from ..pipeline.isolator import (
     BaseIsolator,
     Contribution,
     Ending,
@@ -43,12 +41,14 @@ from mesos_actor.isolation.pipeline.isolator import (
     Limitation,
     Wait,
 )
-from mesos_actor.isolation.pipeline.paths import directory_name, roots_of, sandbox_of, sandboxes_of
-from mesos_actor.isolation.pipeline.records import ContainerRecords
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
-from mesos_actor.protocol.ports import TimerHandle
+from ..pipeline.paths import directory_name, roots_of, sandbox_of, sandboxes_of
+from ..pipeline.records import ContainerRecords
+from .ledger import DiskLedger
+from .limit import TEAM_PROJECTS, disk_limitation
+from .projects import DiskProjects
+from .quota import ProjectQuotas
+from .scanner import Look, LoopSchedule, Round, Schedule, Target
+from .usage import DiskUsage, measured
 
 INTERVAL_S = 15.0
 """(Mesos: --container_disk_watch_interval, 15 s.)"""

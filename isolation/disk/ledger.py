@@ -18,12 +18,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.disk.claims import Claim, cushions, divided, margins, shortage, unlent
-from mesos_actor.isolation.disk.fullness import Space
-from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, FIRST_VOLUME_PROJECT, HEADROOM_BYTES, shown_size
-from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas
-from mesos_actor.isolation.pipeline.isolator import IsolatorError, Wait
-from mesos_actor.protocol.messages.containers import DiskShortage, LaunchContainer
+from ...protocol.messages.containers import DiskShortage, LaunchContainer
+from ..pipeline.isolator import IsolatorError, Wait
+from .claims import Claim, cushions, divided, margins, shortage, unlent
+from .fullness import Space
+from .limit import BYTES_PER_INODE, FIRST_VOLUME_PROJECT, HEADROOM_BYTES, shown_size
+from .quota import UNIT_BYTES, ProjectQuotas
 
 MAX_WAIT_S = 50.0
 """After this long, a launch that lacks its room is dropped. An executor's default time to register is longer."""

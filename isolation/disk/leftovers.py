@@ -11,9 +11,9 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from mesos_actor.isolation.disk.limit import TEAM_PROJECTS
-from mesos_actor.isolation.disk.projects import charge_of
-from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas, QuotaError
+from .limit import TEAM_PROJECTS
+from .projects import charge_of
+from .quota import UNIT_BYTES, ProjectQuotas, QuotaError
 
 _DIRECTORY = "leftovers"
 _CLOSED_BYTES = UNIT_BYTES

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mesos_actor.isolation.disk.usage import DiskUsage
-from mesos_actor.isolation.pipeline.isolator import Limitation
+from ..pipeline.isolator import Limitation
+from .usage import DiskUsage
 
 FIRST_PROJECT, LAST_PROJECT = 5_000, 10_000
 """Project ids that are the agent's own (Mesos: --xfs_project_range)."""

@@ -8,10 +8,10 @@ import stat
 from collections.abc import Iterable
 from pathlib import Path
 
-from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, HEADROOM_BYTES, TEAM_PROJECTS, ProjectIds
-from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
-from mesos_actor.isolation.images.directory import Parts, Tree
-from mesos_actor.isolation.inside import open_inside
+from ..images.directory import Parts, Tree
+from ..inside import open_inside
+from .limit import BYTES_PER_INODE, HEADROOM_BYTES, TEAM_PROJECTS, ProjectIds
+from .quota import ProjectQuotas, QuotaError
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""

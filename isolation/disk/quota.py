@@ -17,7 +17,7 @@ import stat
 import struct
 from pathlib import Path
 
-from mesos_actor.protocol.errors import InvalidInput
+from ...protocol.errors import InvalidInput
 
 _QUOTACTL_FD = 443
 """The system call's number, the same on every architecture."""

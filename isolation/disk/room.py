@@ -5,17 +5,17 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from mesos_actor.isolation.disk.claims import SPARED_SHARE, cushions, margins
-from mesos_actor.isolation.disk.fullness import marks
-from mesos_actor.isolation.disk.ledger import LEAST_REQUEST, space_of
-from mesos_actor.isolation.disk.limit import BYTES_PER_INODE, VOLUME_HEADROOM_BYTES
-from mesos_actor.isolation.disk.quota import is_xfs
-from mesos_actor.isolation.images.garbage import team_max_bytes
-from mesos_actor.protocol.container_settings import ContainerSettings
-from mesos_actor.protocol.messages.values import DiskRoom
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import MAX_ROLE_ENTRIES
-from mesos_actor.protocol.validation.team_limits import MIN_MEM_BYTES
+from ...protocol.container_settings import ContainerSettings
+from ...protocol.messages.values import DiskRoom
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.operations import MAX_ROLE_ENTRIES
+from ...protocol.validation.team_limits import MIN_MEM_BYTES
+from ..images.garbage import team_max_bytes
+from .claims import SPARED_SHARE, cushions, margins
+from .fullness import marks
+from .ledger import LEAST_REQUEST, space_of
+from .limit import BYTES_PER_INODE, VOLUME_HEADROOM_BYTES
+from .quota import is_xfs
 
 XFS_SHARE = 7
 """One part in this many of an XFS is left for inodes, which take 512 bytes that no quota counts, and for its trees."""

@@ -11,10 +11,10 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol, TypeVar
 
-from mesos_actor.isolation.disk.usage import AGENTS_OWN, ENTRIES_A_SLICE, DiskUsage, DiskWalk
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.ports import TimerHandle
+from ...protocol.ids import ContainerId
+from ...protocol.ports import TimerHandle
+from ..pipeline.threads import Threads
+from .usage import AGENTS_OWN, ENTRIES_A_SLICE, DiskUsage, DiskWalk
 
 MAX_WALKS = 16
 """Maximum concurrent scans; other sandboxes wait."""

@@ -16,18 +16,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
-from mesos_actor.isolation.disk.ledger import UNLIMITED_BYTES, DiskLedger, space_of
-from mesos_actor.isolation.disk.leftovers import leftover_bytes
-from mesos_actor.isolation.disk.limit import shown_name, shown_size
-from mesos_actor.isolation.disk.projects import charged_bytes
-from mesos_actor.isolation.disk.scanner import Look, LoopSchedule, Round, Schedule, Target
-from mesos_actor.isolation.disk.usage import DiskUsage
-from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import (
     DiskShortage,
     DiskSpace,
     LookAtDisk,
@@ -37,9 +29,17 @@ from mesos_actor.protocol.messages.containers import (
     SandboxSizes,
     TolerateShortage,
 )
-from mesos_actor.protocol.ports import Outlet, TimerHandle
-from mesos_actor.protocol.senders import Sender, may_send
-from mesos_actor.runtime.reserve import Reserve, is_full, remedy
+from ...protocol.ports import Outlet, TimerHandle
+from ...protocol.senders import Sender, may_send
+from ...runtime.reserve import Reserve, is_full, remedy
+from ..pipeline.paths import sandbox_of
+from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
+from .ledger import UNLIMITED_BYTES, DiskLedger, space_of
+from .leftovers import leftover_bytes
+from .limit import shown_name, shown_size
+from .projects import charged_bytes
+from .scanner import Look, LoopSchedule, Round, Schedule, Target
+from .usage import DiskUsage
 
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from mesos_actor.isolation.inside import open_inside
+from ..inside import open_inside
 
 ENTRIES_A_SLICE = 10_000
 """Entries scanned per slice; takes about 20 ms."""

@@ -13,28 +13,28 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from mesos_actor.isolation.disk.ledger import CLOSED
-from mesos_actor.isolation.disk.leftovers import remove_project
-from mesos_actor.isolation.disk.limit import (
+from ...protocol.errors import ConfigError, InvalidInput
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
+from ...protocol.ports import Outlet
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.operations import checkpointed
+from ...protocol.senders import Sender, may_send
+from ..pipeline.threads import Threads
+from ..pipeline.volume_paths import directory_of
+from ..removal import remove_tree
+from .ledger import CLOSED
+from .leftovers import remove_project
+from .limit import (
     FIRST_VOLUME_PROJECT,
     HEADROOM_BYTES,
     LAST_VOLUME_PROJECT,
     VOLUME_HEADROOM_BYTES,
 )
-from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
-from mesos_actor.isolation.disk.room import inode_bytes_of
-from mesos_actor.isolation.disk.usage import measured
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.isolation.pipeline.volume_paths import directory_of
-from mesos_actor.isolation.removal import remove_tree
-from mesos_actor.protocol.errors import ConfigError, InvalidInput
-from mesos_actor.protocol.ids import Address, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import checkpointed
-from mesos_actor.protocol.senders import Sender, may_send
+from .quota import ProjectQuotas, QuotaError
+from .room import inode_bytes_of
+from .usage import measured
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
 

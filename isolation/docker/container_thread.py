@@ -19,9 +19,20 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.isolation.disk.block_device import NoDisk, disk_for
-from mesos_actor.isolation.docker.engine import Engine, EngineError
-from mesos_actor.isolation.docker.spec import (
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.values import Volume
+from ...protocol.ownership import TRUSTED
+from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
+from ..disk.block_device import NoDisk, disk_for
+from ..images.disk import open_regular
+from ..images.errors import ImageError
+from ..inside import real_path
+from ..output.files import STREAMS, written_bytes
+from ..pipeline.command import CommandError, owner_of
+from ..pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
+from ..pipeline.fetch_target import FetchError
+from .engine import Engine, EngineError
+from .spec import (
     TEAM_LABEL,
     create_parameters,
     mounted_secrets,
@@ -29,18 +40,7 @@ from mesos_actor.isolation.docker.spec import (
     spec_of,
     volume_error,
 )
-from mesos_actor.isolation.docker.team_share import TeamShare
-from mesos_actor.isolation.images.disk import open_regular
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.inside import real_path
-from mesos_actor.isolation.output.files import STREAMS, written_bytes
-from mesos_actor.isolation.pipeline.command import CommandError, owner_of
-from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
-from mesos_actor.isolation.pipeline.fetch_target import FetchError
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Volume
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
+from .team_share import TeamShare
 
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""

@@ -18,31 +18,11 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.docker.container_thread import FULL_ERRNOS, ContainerThread, LaunchFailed, WatchOptions
-from mesos_actor.isolation.docker.engine import Engine, open_engine
-from mesos_actor.isolation.docker.limits import engine_update
-from mesos_actor.isolation.docker.spec import (
-    CONTAINER_LABEL,
-    FRAMEWORK_LABEL,
-    TEAM_LABEL,
-    EngineState,
-    agent_key,
-    engine_name,
-    exited_of,
-)
-from mesos_actor.isolation.docker.team_share import TeamShare
-from mesos_actor.isolation.docker.threads import EngineCalls
-from mesos_actor.isolation.pipeline.answers import NEVER_RAN, NOT_KNOWN, recovered_of
-from mesos_actor.isolation.pipeline.command import CommandError, as_host_user
-from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
-from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
-from mesos_actor.isolation.pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
-from mesos_actor.isolation.pipeline.usage import measure
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.fair_bounds import is_full_for
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.errors import InvalidInput
+from ...protocol.fair_bounds import is_full_for
+from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerStarted,
@@ -56,8 +36,28 @@ from mesos_actor.protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from mesos_actor.protocol.ports import Outlet, TimerHandle
-from mesos_actor.protocol.validation.team_limits import default_pids
+from ...protocol.ports import Outlet, TimerHandle
+from ...protocol.validation.team_limits import default_pids
+from ..pipeline.answers import NEVER_RAN, NOT_KNOWN, recovered_of
+from ..pipeline.command import CommandError, as_host_user
+from ..pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
+from ..pipeline.fetch import DEFAULT_SOURCES, Sources
+from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
+from ..pipeline.usage import measure
+from .container_thread import FULL_ERRNOS, ContainerThread, LaunchFailed, WatchOptions
+from .engine import Engine, open_engine
+from .limits import engine_update
+from .spec import (
+    CONTAINER_LABEL,
+    FRAMEWORK_LABEL,
+    TEAM_LABEL,
+    EngineState,
+    agent_key,
+    engine_name,
+    exited_of,
+)
+from .team_share import TeamShare
+from .threads import EngineCalls
 
 MAX_CONTAINERS = 1_000
 """Maximum tracked containers, with three threads each. Further launches fail."""

@@ -12,8 +12,8 @@ import threading
 from collections.abc import Callable, Generator
 from typing import IO, Any, NamedTuple, Protocol
 
-from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
-from mesos_actor.protocol.errors import MesosActorError
+from ...protocol.errors import MesosActorError
+from .spec import AGENT_LABEL, EngineState
 
 CALL_TIMEOUT_S = 120
 """Timeout of one call, like kubelet's --runtime-request-timeout. An engine is slow while starting many containers."""

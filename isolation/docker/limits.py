@@ -13,11 +13,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, PERIOD_US, QUOTA_MIN_US, UNLIMITED
-from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.protocol.messages.values import NO_LIMITS, RLimit, TaskLimits
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.rlimits import rlimits_error
+from ...protocol.messages.values import NO_LIMITS, RLimit, TaskLimits
+from ...protocol.resources.bundle import Resources
+from ...protocol.validation.rlimits import rlimits_error
+from ..cgroups.limits import MEM_MIN_BYTES, PERIOD_US, QUOTA_MIN_US, UNLIMITED
+from ..pipeline.command import CommandError
 
 SHARES_A_CPU = 1_024
 SHARES_MIN = 2

@@ -15,21 +15,21 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.isolation.docker.limits import engine_limits, engine_ulimits
-from mesos_actor.isolation.pipeline.command import CommandError, directory_of, secret_variables
-from mesos_actor.isolation.pipeline.volume_paths import hand_over, sandbox_owner
-from mesos_actor.isolation.privacy.plan import SECRETS_INSIDE, secret_mounts
-from mesos_actor.isolation.privacy.secret_files import SecretFiles
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
-from mesos_actor.protocol.validation import capabilities
-from mesos_actor.protocol.validation.container import container_error
-from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
-from mesos_actor.protocol.validation.network import BRIDGE, ports_text, published_error
-from mesos_actor.protocol.validation.team_limits import default_pids
+from ...protocol import environment
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import ContainerExited, LaunchContainer
+from ...protocol.messages.values import Command, ContainerSpec, Volume
+from ...protocol.validation import capabilities
+from ...protocol.validation.container import container_error
+from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
+from ...protocol.validation.network import BRIDGE, ports_text, published_error
+from ...protocol.validation.team_limits import default_pids
+from ..pipeline.command import CommandError, directory_of, secret_variables
+from ..pipeline.volume_paths import hand_over, sandbox_owner
+from ..privacy.plan import SECRETS_INSIDE, secret_mounts
+from ..privacy.secret_files import SecretFiles
+from .limits import engine_limits, engine_ulimits
 
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container sees its sandbox (Mesos: the same)."""

@@ -6,9 +6,9 @@ import asyncio
 import threading
 from collections.abc import Callable
 
-from mesos_actor.isolation.docker.engine import Engine, EngineError
-from mesos_actor.isolation.docker.spec import EngineState
-from mesos_actor.isolation.pipeline.threads import Threads
+from ..pipeline.threads import Threads
+from .engine import Engine, EngineError
+from .spec import EngineState
 
 CALL_THREADS = 8
 

@@ -10,19 +10,19 @@ import contextlib
 import os
 from collections.abc import Callable
 
-from mesos_actor.isolation.confinement.wait_loops import INPUT, TERMINAL
-from mesos_actor.isolation.exec_sessions.streams import Streams
-from mesos_actor.isolation.exec_sessions.target import Targets
-from mesos_actor.isolation.output.files import STREAMS
-from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.isolation.sandbox import ReadError, read_piece
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.messages.exec_sessions import (
+from ...protocol.backoff import Backoff
+from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     ExecResult,
     OpenAttachment,
     WriteExec,
 )
+from ..confinement.wait_loops import INPUT, TERMINAL
+from ..output.files import STREAMS
+from ..pipeline.command import CommandError
+from ..sandbox import ReadError, read_piece
+from .streams import Streams
+from .target import Targets
 
 POLL_LEAST_S, POLL_MOST_S = 0.002, 0.1
 """The interval between looks at the files, right after input or output, and when the task is silent."""

@@ -20,9 +20,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.isolation.docker.engine import CALL_TIMEOUT_S, DockerEngine, EngineError
-from mesos_actor.isolation.launcher.process_tree import stat_of
-from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
+from ...protocol.messages.exec_sessions import CHUNK_BYTES
+from ..docker.engine import CALL_TIMEOUT_S, DockerEngine, EngineError
+from ..launcher.process_tree import stat_of
 
 HEADER_BYTES = 8
 POLL_S = 0.05

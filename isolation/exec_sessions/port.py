@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.ids import Address, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.exec_sessions import (
+from ...protocol.errors import MesosActorError
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.exec_sessions import (
     CloseExec,
     ControlExec,
     EndAttachment,
@@ -25,11 +25,11 @@ from mesos_actor.protocol.messages.exec_sessions import (
     SpawnExec,
     WriteExec,
 )
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.senders import Sender, may_send
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender, may_send
 
 if TYPE_CHECKING:
-    from mesos_actor.isolation.exec_sessions.streams import Streams
+    from .streams import Streams
 
 MAX_ENGINE_THREADS = 4
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
@@ -62,9 +62,9 @@ class ExecPort:
 
     def _begin(self, agent: Address, request: SpawnExec | OpenAttachment | SendSignal) -> None:
         # Imported here because most agents never run a session.
-        from mesos_actor.isolation.exec_sessions.attachment import Attachment
-        from mesos_actor.isolation.exec_sessions.session import SessionProcess
-        from mesos_actor.isolation.exec_sessions.target import Targets
+        from .attachment import Attachment
+        from .session import SessionProcess
+        from .target import Targets
 
         send, targets = functools.partial(self._outlet.send, agent), Targets(self._work_dir, self._has_cgroups)
         name, action = (
@@ -103,7 +103,7 @@ def _engine_threads() -> concurrent.futures.Executor:
 
 
 def _signal_in_engine(container: str, request: SendSignal) -> ExecResult:
-    from mesos_actor.isolation.docker.engine import EngineError, open_engine
+    from ..docker.engine import EngineError, open_engine
 
     try:
         with contextlib.closing(open_engine()) as engine:

@@ -15,16 +15,17 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import mesos_actor
-from mesos_actor.isolation.exec_sessions.streams import Streams, resize
-from mesos_actor.isolation.exec_sessions.target import Targets
-from mesos_actor.isolation.launcher.process_tree import kill_descendants
-from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.messages.exec_sessions import (
+
+from ...protocol.errors import MesosActorError
+from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     ExecResult,
     SpawnExec,
 )
+from ..launcher.process_tree import kill_descendants
+from ..pipeline.command import CommandError
+from .streams import Streams, resize
+from .target import Targets
 
 PROGRAM = (
     "import sys; sys.path.append(sys.argv[1]); from mesos_actor.isolation.exec_sessions.{} import main; "

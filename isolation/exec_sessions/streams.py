@@ -20,16 +20,16 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.protocol.ids import OperationId
-from mesos_actor.protocol.messages.exec_sessions import (
+from ...protocol.ids import OperationId
+from ...protocol.messages.exec_sessions import (
     ControlExec,
     ExecResult,
     ReadExec,
     Window,
     WriteExec,
 )
+from ..pipeline.command import CommandError
+from ..pipeline.threads import Threads
 
 MAX_WINDOW = 0xFFFF
 MAX_WAITING_CALLS = 256

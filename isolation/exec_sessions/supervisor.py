@@ -17,10 +17,10 @@ import sys
 from pathlib import Path
 from typing import Any, NoReturn
 
-from mesos_actor.isolation.confinement import privileges
-from mesos_actor.isolation.confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, prctl, setns
-from mesos_actor.isolation.confinement.terminal import take_control
-from mesos_actor.isolation.launcher.process_tree import (
+from ..confinement import privileges
+from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, prctl, setns
+from ..confinement.terminal import take_control
+from ..launcher.process_tree import (
     children_of,
     descendants_of,
     kill_descendants,
@@ -28,7 +28,7 @@ from mesos_actor.isolation.launcher.process_tree import (
     signal_if_same,
     stat_of,
 )
-from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH, UMASK, SpawnError, enter_cgroup, execute, resolve
+from ..launcher.spawn import DEFAULT_PATH, UMASK, SpawnError, enter_cgroup, execute, resolve
 
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36

@@ -8,22 +8,22 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mesos_actor.isolation.cgroups.host import cgroup_of
-from mesos_actor.isolation.cgroups.tree import is_cgroup_of
-from mesos_actor.isolation.confinement.namespaces import KINDS
-from mesos_actor.isolation.docker import spec
-from mesos_actor.isolation.launcher.process_tree import children_of, marker_of, stat_of
-from mesos_actor.isolation.pipeline.command import CommandError, argv_of, directory_of, environment_of, owner_of
-from mesos_actor.isolation.pipeline.exec_contexts import ExecContext, ExecContexts
-from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
-from mesos_actor.isolation.pipeline.rlimits import limits_of
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.exec_sessions import (
+from ...protocol import environment
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.exec_sessions import (
     SpawnExec,
 )
-from mesos_actor.protocol.validation.container import DOCKER
-from mesos_actor.transport.descriptors import inherited
+from ...protocol.validation.container import DOCKER
+from ...transport.descriptors import inherited
+from ..cgroups.host import cgroup_of
+from ..cgroups.tree import is_cgroup_of
+from ..confinement.namespaces import KINDS
+from ..docker import spec
+from ..launcher.process_tree import children_of, marker_of, stat_of
+from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, owner_of
+from ..pipeline.exec_contexts import ExecContext, ExecContexts
+from ..pipeline.paths import directory_name, sandbox_of
+from ..pipeline.rlimits import limits_of
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}
 """Kinds of namespaces that have another name in /proc."""

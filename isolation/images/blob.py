@@ -12,10 +12,10 @@ from typing import IO, cast
 
 import zstandard
 
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.tar import BLOCK_BYTES, Source
-from mesos_actor.isolation.images.unpack import UnpackLimits
-from mesos_actor.protocol.validation.image_reference import is_digest
+from ...protocol.validation.image_reference import is_digest
+from .errors import ImageError
+from .tar import BLOCK_BYTES, Source
+from .unpack import UnpackLimits
 
 MAX_WINDOW_BYTES = 1 << 27
 """Memory limit for zstd and xz: 128 MiB, as in the zstd command. `xz -9` needs 65 MiB."""

@@ -11,8 +11,8 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from mesos_actor.isolation.images.garbage import fair_level
-from mesos_actor.isolation.images.store import Collected, ImageStore
+from .garbage import fair_level
+from .store import Collected, ImageStore
 
 _TEAMS = "teams"
 

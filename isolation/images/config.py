@@ -14,9 +14,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from mesos_actor.isolation.images.manifest import ImageConfig
-from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.protocol.messages.values import Command
+from ...protocol.messages.values import Command
+from ..pipeline.command import CommandError
+from .manifest import ImageConfig
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Docker's default, for images that set no PATH."""

@@ -15,10 +15,10 @@ import stat
 import threading
 from pathlib import Path
 
-from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree, entries_of, is_whiteout, set_xattr
-from mesos_actor.isolation.images.errors import Cancelled, ImageError, from_os_error
-from mesos_actor.isolation.images.rootfs import RootfsPlan
-from mesos_actor.isolation.images.unpack import IMPLIED_MODE, OPAQUE_XATTRS, WHITEOUT, Unpacked
+from .directory import NotADirectory, Parts, Tree, entries_of, is_whiteout, set_xattr
+from .errors import Cancelled, ImageError, from_os_error
+from .rootfs import RootfsPlan
+from .unpack import IMPLIED_MODE, OPAQUE_XATTRS, WHITEOUT, Unpacked
 
 _FICLONE = 0x40049409
 _CHUNK_BYTES = 16 << 20

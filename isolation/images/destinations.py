@@ -16,8 +16,8 @@ import urllib3
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import NewConnectionError
 
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.outlet import Connect
+from ..outlet import Connect
+from .errors import ImageError
 
 MAX_HEAD_BYTES = 32 << 10
 """Limit on a response's status lines and headers. http.client allows 6 MiB, which take it minutes to parse."""

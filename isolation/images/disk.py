@@ -7,13 +7,13 @@ import os
 import tempfile
 from typing import IO, Protocol
 
-from mesos_actor.isolation.images.blob import MAGIC_BYTES, Blob, Layer, is_compressed
-from mesos_actor.isolation.images.errors import ImageError, from_os_error
-from mesos_actor.isolation.images.manifest import MAX_JSON_BYTES
-from mesos_actor.isolation.images.tar import FILE, HARD_LINK, SYMLINK, TarReader
-from mesos_actor.isolation.images.unpack import UnpackLimits
-from mesos_actor.isolation.inside import INNER_LINKS, open_inside
-from mesos_actor.isolation.pipeline.fetch import UNREADABLE, AnyReader, PrivateReader, read_if_regular
+from ..inside import INNER_LINKS, open_inside
+from ..pipeline.fetch import UNREADABLE, AnyReader, PrivateReader, read_if_regular
+from .blob import MAGIC_BYTES, Blob, Layer, is_compressed
+from .errors import ImageError, from_os_error
+from .manifest import MAX_JSON_BYTES
+from .tar import FILE, HARD_LINK, SYMLINK, TarReader
+from .unpack import UnpackLimits
 
 MAX_NAME_LENGTH = 512
 """Of a tarball's names and links, which the agent keeps in memory. A blob's name has about 80 characters."""

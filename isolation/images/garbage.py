@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from mesos_actor.protocol.container_settings import ContainerSettings
+from ...protocol.container_settings import ContainerSettings
 
 IMAGES_MAX_BYTES = 20 << 30
 """Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""

@@ -8,11 +8,11 @@ from typing import IO
 
 import msgspec
 
-from mesos_actor.isolation.images.blob import Blob, Layer
-from mesos_actor.isolation.images.errors import Cancelled, ImageError
-from mesos_actor.isolation.images.tar import Source, TarReader
-from mesos_actor.isolation.images.unpack import LayerUnpacker, Unpacked, UnpackLimits
-from mesos_actor.isolation.pipeline.helper_process import Failed, answer, order_of, run_apart
+from ..pipeline.helper_process import Failed, answer, order_of, run_apart
+from .blob import Blob, Layer
+from .errors import Cancelled, ImageError
+from .tar import Source, TarReader
+from .unpack import LayerUnpacker, Unpacked, UnpackLimits
 
 MAX_MEMORY_BYTES = 1 << 30
 """Data memory limit of the helper. A zstd frame may need 128 MiB, and all directories of a layer are kept in memory."""

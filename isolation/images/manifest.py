@@ -9,8 +9,8 @@ from typing import TypeVar
 
 import msgspec
 
-from mesos_actor.isolation.images.blob import checked_digest
-from mesos_actor.isolation.images.errors import ImageError
+from .blob import checked_digest
+from .errors import ImageError
 
 MAX_JSON_BYTES = 4 << 20
 """Maximum size of a manifest, index or configuration (registries accept manifests up to 4 MiB)."""

@@ -11,8 +11,8 @@ import platform
 import re
 from pathlib import Path
 
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.manifest import INDEXES, MANIFESTS, Descriptor, Platform
+from .errors import ImageError
+from .manifest import INDEXES, MANIFESTS, Descriptor, Platform
 
 _ARCHITECTURES = {
     "x86_64": ("amd64", ""),

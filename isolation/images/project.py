@@ -10,9 +10,9 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
-from mesos_actor.isolation.disk.limit import IMAGE_PROJECTS
-from mesos_actor.isolation.disk.projects import DiskProjects, charge_of
-from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
+from ..disk.limit import IMAGE_PROJECTS
+from ..disk.projects import DiskProjects, charge_of
+from ..disk.quota import ProjectQuotas, QuotaError
 
 
 def add_to_project(store: Path, directory: Path) -> None:

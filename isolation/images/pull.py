@@ -5,13 +5,13 @@ from __future__ import annotations
 import threading
 from pathlib import Path
 
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.registry import RegistryOptions, RegistrySource
-from mesos_actor.isolation.images.source import disk_source
-from mesos_actor.isolation.images.store import ImageStore, StoredImage
-from mesos_actor.isolation.pipeline.fetch import AnyReader
-from mesos_actor.protocol.messages.values import ContainerSpec
-from mesos_actor.protocol.validation.image_reference import parse_image_reference
+from ...protocol.messages.values import ContainerSpec
+from ...protocol.validation.image_reference import parse_image_reference
+from ..pipeline.fetch import AnyReader
+from .errors import ImageError
+from .registry import RegistryOptions, RegistrySource
+from .source import disk_source
+from .store import ImageStore, StoredImage
 
 
 def provide(

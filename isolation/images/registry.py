@@ -18,10 +18,13 @@ from urllib.parse import urlencode, urljoin, urlsplit
 import msgspec
 import urllib3
 
-from mesos_actor.isolation.images.blob import verified
-from mesos_actor.isolation.images.destinations import divert, restrict
-from mesos_actor.isolation.images.errors import Cancelled, ImageError
-from mesos_actor.isolation.images.manifest import (
+from ...protocol.backoff import Backoff
+from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest
+from ..outlet import Connect
+from .blob import verified
+from .destinations import divert, restrict
+from .errors import Cancelled, ImageError
+from .manifest import (
     INDEXES,
     MANIFESTS,
     MAX_INDEX_DEPTH,
@@ -32,12 +35,9 @@ from mesos_actor.isolation.images.manifest import (
     decoded,
     parse_document,
 )
-from mesos_actor.isolation.images.platform import choose, own_platform
-from mesos_actor.isolation.images.source import LayerBlob, Resolved, resolved
-from mesos_actor.isolation.images.tar import Source
-from mesos_actor.isolation.outlet import Connect
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest
+from .platform import choose, own_platform
+from .source import LayerBlob, Resolved, resolved
+from .tar import Source
 
 DOCKER_HUB = "registry-1.docker.io"
 CONNECT_TIMEOUT_S = 10.0

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree, follow, is_whiteout
-from mesos_actor.isolation.images.unpack import IMPLIED_MODE, OPAQUE_XATTRS, Unpacked
+from .directory import NotADirectory, Parts, Tree, follow, is_whiteout
+from .unpack import IMPLIED_MODE, OPAQUE_XATTRS, Unpacked
 
 MAX_LOWER = 500
 """Layers in one overlay (fs/overlayfs/super.c: OVL_MAX_STACK)."""

@@ -12,14 +12,23 @@ from typing import Protocol
 
 import msgspec
 
-from mesos_actor.isolation.images.blob import (
+from ...protocol.validation.image_reference import (
+    DOCKER_ARCHIVE,
+    LAYOUT,
+    LAYOUT_ARCHIVE,
+    ImageReference,
+    is_digest,
+    is_named,
+)
+from ..pipeline.fetch import AnyReader
+from .blob import (
     checked_digest,
     digest_of,
     verified,
 )
-from mesos_actor.isolation.images.disk import MAX_ARCHIVE_BYTES, ArchiveFiles, DirectoryFiles, Files, read_all
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.manifest import (
+from .disk import MAX_ARCHIVE_BYTES, ArchiveFiles, DirectoryFiles, Files, read_all
+from .errors import ImageError
+from .manifest import (
     FULL_NAME,
     MAX_INDEX_DEPTH,
     MAX_LAYERS,
@@ -32,17 +41,8 @@ from mesos_actor.isolation.images.manifest import (
     parse_config,
     parse_document,
 )
-from mesos_actor.isolation.images.platform import choose, own_platform
-from mesos_actor.isolation.images.tar import Source
-from mesos_actor.isolation.pipeline.fetch import AnyReader
-from mesos_actor.protocol.validation.image_reference import (
-    DOCKER_ARCHIVE,
-    LAYOUT,
-    LAYOUT_ARCHIVE,
-    ImageReference,
-    is_digest,
-    is_named,
-)
+from .platform import choose, own_platform
+from .tar import Source
 
 
 class LayerBlob(msgspec.Struct, frozen=True):

@@ -29,19 +29,19 @@ from typing import TypeVar
 
 import msgspec
 
-from mesos_actor.isolation.images.blob import checked_digest
-from mesos_actor.isolation.images.disk import MAX_ARCHIVE_BYTES
-from mesos_actor.isolation.images.errors import TEAM_FIX, Cancelled, ImageError, from_os_error
-from mesos_actor.isolation.images.garbage import ImageFacts, LayerFacts, to_remove
-from mesos_actor.isolation.images.layer import LayerOrder, Unpack, unpack_here
-from mesos_actor.isolation.images.manifest import ImageConfig
-from mesos_actor.isolation.images.project import add_to_project, evicted_bytes
-from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer
-from mesos_actor.isolation.images.source import ImageSource, LayerBlob
-from mesos_actor.isolation.images.unpack import Unpacked, UnpackLimits, checked_record_bytes
-from mesos_actor.isolation.pipeline.paths import directory_name
-from mesos_actor.isolation.removal import remove_all
-from mesos_actor.runtime.checksummed import Unusable, seal, unseal
+from ...runtime.checksummed import Unusable, seal, unseal
+from ..pipeline.paths import directory_name
+from ..removal import remove_all
+from .blob import checked_digest
+from .disk import MAX_ARCHIVE_BYTES
+from .errors import TEAM_FIX, Cancelled, ImageError, from_os_error
+from .garbage import ImageFacts, LayerFacts, to_remove
+from .layer import LayerOrder, Unpack, unpack_here
+from .manifest import ImageConfig
+from .project import add_to_project, evicted_bytes
+from .rootfs import RootfsPlan, StoredLayer
+from .source import ImageSource, LayerBlob
+from .unpack import Unpacked, UnpackLimits, checked_record_bytes
 
 MAX_IMAGE_BYTES = 64 << 30
 """Maximum unpacked size of one image."""

@@ -20,9 +20,9 @@ import threading
 
 import msgspec
 
-from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from mesos_actor.isolation.images.errors import FULL_ERRNOS, TEAM_FIX, Cancelled, ImageError
-from mesos_actor.isolation.images.tar import (
+from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
+from .errors import FULL_ERRNOS, TEAM_FIX, Cancelled, ImageError
+from .tar import (
     BLOCK,
     CHARACTER,
     DIRECTORY,

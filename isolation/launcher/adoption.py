@@ -12,10 +12,10 @@ import signal
 import time
 from collections.abc import Callable
 
-from mesos_actor.isolation.launcher import cgroup_members, pidfd
-from mesos_actor.isolation.launcher import process_tree as tree
-from mesos_actor.isolation.launcher.container import Container, signal_one
-from mesos_actor.isolation.launcher.wire import TEXT_DIED_STARTING, TEXT_HOST_RESTARTED, TEXT_LAUNCHER_DIED
+from . import cgroup_members, pidfd
+from . import process_tree as tree
+from .container import Container, signal_one
+from .wire import TEXT_DIED_STARTING, TEXT_HOST_RESTARTED, TEXT_LAUNCHER_DIED
 
 LOOK_AGAIN_S = 0.05
 """Interval between scans for an adopted container's processes while it is being killed."""

@@ -21,7 +21,14 @@ import msgpack
 from msgspec.structs import replace
 
 import mesos_actor
-from mesos_actor.isolation.launcher.wire import (
+
+from ...protocol.backoff import Backoff
+from ...protocol.ids import local
+from ...protocol.messages.containers import LaunchContainer, ReportCondition
+from ...protocol.ports import Outlet
+from ...protocol.validation.rules import MAX_DURATION_MS
+from ...transport.descriptors import inherited
+from .wire import (
     LATE_PROBES,
     LISTING_CHUNK,
     LOCK_NAME,
@@ -34,12 +41,6 @@ from mesos_actor.isolation.launcher.wire import (
     pack,
     unpacker,
 )
-from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.ids import local
-from mesos_actor.protocol.messages.containers import LaunchContainer, ReportCondition
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.validation.rules import MAX_DURATION_MS
-from mesos_actor.transport.descriptors import inherited
 
 IDLE_S = 60.0
 """How long an idle launcher keeps running without an agent."""

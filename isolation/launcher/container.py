@@ -13,11 +13,11 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from mesos_actor.isolation.launcher import process_tree as tree
-from mesos_actor.isolation.launcher.exit_log import records_of
-from mesos_actor.isolation.launcher.input_pipe import InputPipe
-from mesos_actor.isolation.launcher.spawn import SpawnError
-from mesos_actor.isolation.launcher.wire import LOG_NAME
+from . import process_tree as tree
+from .exit_log import records_of
+from .input_pipe import InputPipe
+from .spawn import SpawnError
+from .wire import LOG_NAME
 
 
 class Container:

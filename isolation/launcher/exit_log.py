@@ -25,10 +25,10 @@ from typing import Any
 
 import msgpack
 
-from mesos_actor.isolation.launcher.process_tree import boot_id
-from mesos_actor.isolation.launcher.wire import MAX_FRAME_BYTES, pack
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.runtime.high_water import MARK_BYTES, Mark, decode_mark, encode_mark
+from ...protocol.errors import StorageError
+from ...runtime.high_water import MARK_BYTES, Mark, decode_mark, encode_mark
+from .process_tree import boot_id
+from .wire import MAX_FRAME_BYTES, pack
 
 MAGIC = b"mesos-actor exits 2\n"
 FORMER_MAGIC = b"mesos-actor exits 1\n"

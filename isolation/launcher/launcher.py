@@ -32,13 +32,13 @@ from typing import Any
 
 import msgpack
 
-from mesos_actor.isolation.launcher.container import Container
-from mesos_actor.isolation.launcher.exit_log import ExitLog, LogDamaged
-from mesos_actor.isolation.launcher.report_delay import ReportDelay
-from mesos_actor.isolation.launcher.spawn import UMASK, Program, close_descriptors
-from mesos_actor.isolation.launcher.supervision import Watcher
-from mesos_actor.isolation.launcher.team_turns import TeamTurns
-from mesos_actor.isolation.launcher.wire import (
+from .container import Container
+from .exit_log import ExitLog, LogDamaged
+from .report_delay import ReportDelay
+from .spawn import UMASK, Program, close_descriptors
+from .supervision import Watcher
+from .team_turns import TeamTurns
+from .wire import (
     LISTING_CHUNK,
     LOCK_NAME,
     LOG_NAME,

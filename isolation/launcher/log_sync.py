@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from mesos_actor.isolation.launcher.exit_log import ExitLog
+from .exit_log import ExitLog
 
 SYNC_AFTER_S = 0.05
 """How long an exit may stay unsynced while waiting for the agent to acknowledge it."""

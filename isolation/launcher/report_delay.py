@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from mesos_actor.isolation.launcher.container import Container
+from .container import Container
 
 START_DELAY_S = 0.005
 """How long after a container's start the report of that start waits for the exit."""

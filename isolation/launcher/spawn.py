@@ -199,7 +199,7 @@ def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
 
 def _vfork(file: str, argv: list[str], program: Program) -> int | None:
     """Like _posix_spawn, but with a cgroup and limits. Returns None if this host does not support it."""
-    from mesos_actor.isolation.launcher import vfork
+    from . import vfork
 
     source = ("/dev/null", os.O_RDONLY) if program.stdin < 0 else program.stdin
     files = (source, (program.out, _OUTPUT_FLAGS), (program.err, _OUTPUT_FLAGS))

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import select
 
-from mesos_actor.isolation.launcher.container import Container
-from mesos_actor.isolation.launcher.spawn import read_report
+from .container import Container
+from .spawn import read_report
 
 PATIENCE_S = 0.02
 """How long a launch waits for reports. Most children need less, so that few are starting at once."""

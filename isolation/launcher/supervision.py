@@ -24,16 +24,16 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from mesos_actor.isolation.launcher import cgroup_members
-from mesos_actor.isolation.launcher import process_tree as tree
-from mesos_actor.isolation.launcher.adoption import Adoption
-from mesos_actor.isolation.launcher.container import Container, replay, signal_one
-from mesos_actor.isolation.launcher.exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog
-from mesos_actor.isolation.launcher.input_pipe import ENDED_WITH_LAUNCHER, NO_INPUT, InputPipe
-from mesos_actor.isolation.launcher.log_sync import LogSync
-from mesos_actor.isolation.launcher.spawn import Program, SpawnError, spawn
-from mesos_actor.isolation.launcher.starts import PATIENCE_S, Starts
-from mesos_actor.isolation.launcher.wire import MAX_CONTAINERS
+from . import cgroup_members
+from . import process_tree as tree
+from .adoption import Adoption
+from .container import Container, replay, signal_one
+from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog
+from .input_pipe import ENDED_WITH_LAUNCHER, NO_INPUT, InputPipe
+from .log_sync import LogSync
+from .spawn import Program, SpawnError, spawn
+from .starts import PATIENCE_S, Starts
+from .wire import MAX_CONTAINERS
 
 LOG_RETRY_S = 1.0
 """Retry interval after a failed write to the exit log."""

@@ -24,7 +24,7 @@ import os
 import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from mesos_actor.isolation.launcher import machine_code
+from . import machine_code
 
 _CODE = bytes.fromhex(
     "53"  # push rbx

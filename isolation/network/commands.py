@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesos_actor.isolation.network.plan import INSIDE, Plan, overlap
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.validation.network import is_loopback
+from ...protocol.errors import MesosActorError
+from ...protocol.validation.network import is_loopback
+from .plan import INSIDE, Plan, overlap
 
 PROGRAMS = ("ip", "nft")
 SEARCHED_TOO = "/usr/sbin:/sbin"

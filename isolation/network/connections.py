@@ -14,12 +14,12 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from operator import methodcaller
 
-from mesos_actor.isolation.network.commands import Connection, NetworkHost
-from mesos_actor.isolation.network.isolator import NetworkIsolator
-from mesos_actor.isolation.network.plan import GATEWAY, Endpoint
-from mesos_actor.isolation.network.rules import OF_SEGMENT, port_owners
-from mesos_actor.isolation.pipeline.isolator import Limitation
-from mesos_actor.isolation.pipeline.periodic import Action
+from ..pipeline.isolator import Limitation
+from ..pipeline.periodic import Action
+from .commands import Connection, NetworkHost
+from .isolator import NetworkIsolator
+from .plan import GATEWAY, Endpoint
+from .rules import OF_SEGMENT, port_owners
 
 FULL_SHARE, TEAM_SHARE = 3 / 4, 1 / 8
 """Above the first share of the table, the team with most entries loses containers, if it has more than the second."""

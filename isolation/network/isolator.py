@@ -25,8 +25,36 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.isolation.network.commands import NetworkError, NetworkHost
-from mesos_actor.isolation.network.plan import (
+from ...protocol import environment
+from ...protocol.errors import InvalidInput
+from ...protocol.fair_bounds import is_full_for
+from ...protocol.ids import Address, ContainerId, host_of
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.values import Command, ContainerSpec, PortMapping
+from ...protocol.resources import ranges
+from ...protocol.validation.container import DOCKER
+from ...protocol.validation.network import (
+    BRIDGE,
+    DEFAULT_SUBNET,
+    is_loopback,
+    parse_subnet,
+    ports_error,
+    ports_text,
+    published_error,
+)
+from ..outlet import Outlet
+from ..pipeline.isolator import (
+    BaseIsolator,
+    Contribution,
+    IsolatorContext,
+    IsolatorError,
+    Limitation,
+)
+from ..pipeline.periodic import Action
+from ..pipeline.records import ContainerRecords
+from ..pipeline.threads import Threads
+from .commands import NetworkError, NetworkHost
+from .plan import (
     BANDWIDTH,
     EXECUTOR_PORTS,
     FIRST,
@@ -37,35 +65,7 @@ from mesos_actor.isolation.network.plan import (
     free_number,
     resolver,
 )
-from mesos_actor.isolation.network.rules import no_rules, rules
-from mesos_actor.isolation.outlet import Outlet
-from mesos_actor.isolation.pipeline.isolator import (
-    BaseIsolator,
-    Contribution,
-    IsolatorContext,
-    IsolatorError,
-    Limitation,
-)
-from mesos_actor.isolation.pipeline.periodic import Action
-from mesos_actor.isolation.pipeline.records import ContainerRecords
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.fair_bounds import is_full_for
-from mesos_actor.protocol.ids import Address, ContainerId, host_of
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
-from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.validation.container import DOCKER
-from mesos_actor.protocol.validation.network import (
-    BRIDGE,
-    DEFAULT_SUBNET,
-    is_loopback,
-    parse_subnet,
-    ports_error,
-    ports_text,
-    published_error,
-)
+from .rules import no_rules, rules
 
 RESOLVER = "/etc/resolv.conf"
 UPSTREAM = "/run/systemd/resolve/resolv.conf"

@@ -17,15 +17,15 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
-from mesos_actor.isolation.network.isolator import NetworkIsolator
-from mesos_actor.isolation.network.socket_memory import uncounted_bytes
-from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorContext, IsolatorError, Limitation
-from mesos_actor.isolation.pipeline.periodic import Action, PeriodicIsolator
-from mesos_actor.isolation.pipeline.records import ContainerRecords
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.resources import ranges
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.resources import ranges
+from ..cgroups.cgroup import Cgroup, CgroupError
+from ..pipeline.isolator import Contribution, IsolatorContext, IsolatorError, Limitation
+from ..pipeline.periodic import Action, PeriodicIsolator
+from ..pipeline.records import ContainerRecords
+from .isolator import NetworkIsolator
+from .socket_memory import uncounted_bytes
 
 INTERVAL_S = 0.2
 TURN_S, MAX_TURN_S = 0.01, 0.2

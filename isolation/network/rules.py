@@ -10,10 +10,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 
-from mesos_actor.isolation.network.plan import Endpoint, Plan
-from mesos_actor.protocol.messages.values import PortMapping
-from mesos_actor.protocol.resources import ranges
-from mesos_actor.protocol.validation.network import MARKS, MAX_PORT
+from ...protocol.messages.values import PortMapping
+from ...protocol.resources import ranges
+from ...protocol.validation.network import MARKS, MAX_PORT
+from .plan import Endpoint, Plan
 
 NEW_CONNECTIONS_PER_S, NEW_CONNECTIONS_BURST = 5_000, 1_000
 """For one team on one host. The host tracks a closed connection for two minutes, in a table that all teams share."""

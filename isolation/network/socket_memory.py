@@ -14,9 +14,9 @@ from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.sockets import TCP_LISTEN, dump, open_diag
-from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNET, setns
-from mesos_actor.protocol.resources import ranges
+from ...protocol.resources import ranges
+from ..cgroups.sockets import TCP_LISTEN, dump, open_diag
+from ..confinement.syscalls import CLONE_NEWNET, setns
 
 SOCKET_BYTES = 3 << 10
 """What a connection takes without data."""

@@ -21,9 +21,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from mesos_actor.isolation.confinement.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
-from mesos_actor.isolation.inside import open_inside
-from mesos_actor.protocol.validation.output_limit import MAX_FILES
+from ...protocol.validation.output_limit import MAX_FILES
+from ..confinement.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
+from ..inside import open_inside
 
 STREAMS = ("stdout", "stderr")
 MAX_LAYOUT_BYTES = 16 * 1024

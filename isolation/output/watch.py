@@ -19,21 +19,21 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from mesos_actor.isolation.containerizer import Containerizer
-from mesos_actor.isolation.disk.exemption import within_quotas
-from mesos_actor.isolation.disk.projects import charged_bytes
-from mesos_actor.isolation.disk.scanner import LoopSchedule, Schedule
-from mesos_actor.isolation.output.files import STREAMS, CannotCut, OutputFiles, open_sandbox
-from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ForgetContainer, KnownSandbox, LaunchContainer, RecoverContainers
-from mesos_actor.protocol.messages.values import OutputLimit
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.ports import Outlet, TimerHandle
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import ForgetContainer, KnownSandbox, LaunchContainer, RecoverContainers
+from ...protocol.messages.values import OutputLimit
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet, TimerHandle
+from ...protocol.resources.bundle import Resources
+from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
+from ..containerizer import Containerizer
+from ..disk.exemption import within_quotas
+from ..disk.projects import charged_bytes
+from ..disk.scanner import LoopSchedule, Schedule
+from ..pipeline.paths import sandbox_of
+from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
 
 FIRST_LOOK_S = 1.0
 LOOK_LEAST_S, LOOK_MOST_S = 0.1, 10.0

@@ -6,9 +6,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.pipeline.isolator import Ending, Limitation
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import ContainerExited, RecoveredContainer
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import ContainerExited, RecoveredContainer
+from .isolator import Ending, Limitation
 
 NOT_KNOWN = "no such container is known here"
 NEVER_RAN = "killed before its command ran"

@@ -15,10 +15,10 @@ import zipfile
 import zlib
 from typing import IO, cast
 
-from mesos_actor.isolation.images.directory import Parts
-from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, Source, TarReader
-from mesos_actor.isolation.pipeline.fetch_target import ZIP_ENDINGS, FetchError, Target, relative_parts
+from ..images.directory import Parts
+from ..images.errors import ImageError
+from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, Source, TarReader
+from .fetch_target import ZIP_ENDINGS, FetchError, Target, relative_parts
 
 MAX_LINK_BYTES = 4_096
 _REST_BYTES = 64 << 20

@@ -7,9 +7,9 @@ from typing import IO
 
 import msgspec
 
-from mesos_actor.isolation.images.directory import Parts
-from mesos_actor.isolation.pipeline.fetch_target import FetchError, Target
-from mesos_actor.isolation.pipeline.helper_process import Failed, answer, order_of, run_apart
+from ..images.directory import Parts
+from .fetch_target import FetchError, Target
+from .helper_process import Failed, answer, order_of, run_apart
 
 MAX_MEMORY_BYTES = 256 << 20
 """Data memory limit of the helper. A zip with 200,000 members needs 115 MiB, `xz -9` needs 65 MiB."""
@@ -39,7 +39,7 @@ def unpack_apart(archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelle
 
 def main() -> None:
     """Entry point of the helper process."""
-    from mesos_actor.isolation.pipeline.archive import unpack  # the agent itself needs no decompressors
+    from .archive import unpack  # the agent itself needs no decompressors
 
     order = msgspec.convert(order_of(), ArchiveOrder)
 

@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
-from mesos_actor.isolation.pipeline.isolator import Isolation
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.ports import Outlet
+from ...protocol.ids import ContainerId
+from ...protocol.ports import Outlet
+from .isolator import Isolation
+from .threads import Threads
 
 MAX_STUCK = 10_000
 """Maximum containers whose failed cleanup is retried. Further ones are found again at the agent's next start."""

@@ -10,12 +10,12 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH
-from mesos_actor.isolation.pipeline.fetch import Reader
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Command
+from ...protocol import environment
+from ...protocol.errors import MesosActorError
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.values import Command
+from ..launcher.spawn import DEFAULT_PATH
+from .fetch import Reader
 
 INHERITED = ("PATH", "HOME", "LANG")
 """The only variables that a task inherits from the agent. Others may contain secrets."""

@@ -9,14 +9,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.launcher.client import LauncherClient
-from mesos_actor.isolation.pipeline.answers import NOT_KNOWN, RECORD_LOST, exit_of, recovered_of, with_cause
-from mesos_actor.isolation.pipeline.cleanup import Cleaner
-from mesos_actor.isolation.pipeline.exit_reports import ExitReporter
-from mesos_actor.isolation.pipeline.isolator import Isolation, Limitation
-from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name
-from mesos_actor.protocol.ids import ContainerId, OperationId
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.ids import ContainerId, OperationId
+from ...protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerStarted,
@@ -24,7 +18,13 @@ from mesos_actor.protocol.messages.containers import (
     LaunchContainer,
     RecoverContainers,
 )
-from mesos_actor.protocol.ports import Outlet
+from ...protocol.ports import Outlet
+from ..launcher.client import LauncherClient
+from .answers import NOT_KNOWN, RECORD_LOST, exit_of, recovered_of, with_cause
+from .cleanup import Cleaner
+from .exit_reports import ExitReporter
+from .isolator import Isolation, Limitation
+from .paths import LONG_NAME, directory_name
 
 
 class Container:

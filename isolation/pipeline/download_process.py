@@ -20,8 +20,8 @@ from contextlib import ExitStack
 from functools import partial
 from typing import IO, Any
 
-from mesos_actor.isolation.outlet import Outlet, connecting_from
-from mesos_actor.isolation.pipeline.helper_process import Failed, answer, order_of
+from ..outlet import Outlet, connecting_from
+from .helper_process import Failed, answer, order_of
 
 MAX_MEMORY_BYTES = 64 << 20
 RETRY_PAUSES_S = (0.2, 2.0)

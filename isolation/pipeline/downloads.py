@@ -20,12 +20,12 @@ from io import BufferedRandom, BufferedReader
 from pathlib import Path
 from weakref import WeakValueDictionary
 
-from mesos_actor.isolation.disk.ledger import DiskLedger
-from mesos_actor.isolation.outlet import Outlet
-from mesos_actor.isolation.pipeline.fetch_target import FetchError
-from mesos_actor.isolation.pipeline.helper_process import Failed, run_apart
-from mesos_actor.protocol.container_settings import ContainerSettings
-from mesos_actor.protocol.messages.values import Uri
+from ...protocol.container_settings import ContainerSettings
+from ...protocol.messages.values import Uri
+from ..disk.ledger import DiskLedger
+from ..outlet import Outlet
+from .fetch_target import FetchError
+from .helper_process import Failed, run_apart
 
 MAX_ENTRIES = 128
 """Limit on cached files; each holds a descriptor."""

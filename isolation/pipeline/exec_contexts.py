@@ -13,10 +13,10 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.isolation.pipeline.paths import directory_name
-from mesos_actor.protocol.errors import InvalidInput, StorageError
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.runtime.checksummed import Unusable, seal, unseal
+from ...protocol.errors import InvalidInput, StorageError
+from ...protocol.ids import ContainerId
+from ...runtime.checksummed import Unusable, seal, unseal
+from .paths import directory_name
 
 _MAGIC = b"mactexe\n"
 _VERSION = 1

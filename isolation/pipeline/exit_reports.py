@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
 from typing import TypeVar
 
-from mesos_actor.isolation.containerizer import ACCEPTS
-from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
-from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.senders import may_send
+from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.bounds import MAX_REASON_CHARS
+from ...protocol.messages.containers import ContainerExited, ContainerFailed
+from ...protocol.ports import Outlet
+from ...protocol.senders import may_send
+from ..containerizer import ACCEPTS
 
 H = TypeVar("H")
 EXIT_REPEAT_US = 10_000_000

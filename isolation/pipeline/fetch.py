@@ -15,12 +15,14 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from mesos_actor.isolation.images.errors import FULL_ERRNOS
-from mesos_actor.isolation.inside import open_through
-from mesos_actor.isolation.outlet import Outlet
-from mesos_actor.isolation.pipeline.archive_process import ArchiveOrder, unpack_apart
-from mesos_actor.isolation.pipeline.downloads import Charged, Downloads, Opened, User, verify
-from mesos_actor.isolation.pipeline.fetch_target import (
+from ...protocol.messages.values import Uri
+from ...protocol.validation.uris import public_name
+from ..images.errors import FULL_ERRNOS
+from ..inside import open_through
+from ..outlet import Outlet
+from .archive_process import ArchiveOrder, unpack_apart
+from .downloads import Charged, Downloads, Opened, User, verify
+from .fetch_target import (
     TAR_ENDINGS,
     ZIP_ENDINGS,
     FetchError,
@@ -28,8 +30,6 @@ from mesos_actor.isolation.pipeline.fetch_target import (
     is_archive,
     relative_parts,
 )
-from mesos_actor.protocol.messages.values import Uri
-from mesos_actor.protocol.validation.uris import public_name
 
 MAX_BYTES = 16 << 30
 """Maximum total bytes fetched into one sandbox."""

@@ -8,9 +8,9 @@ import os
 import stat
 from collections.abc import Callable
 
-from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree
-from mesos_actor.isolation.images.tar import Source
-from mesos_actor.isolation.inside import INNER_LINKS, open_inside
+from ..images.directory import NotADirectory, Parts, Tree
+from ..images.tar import Source
+from ..inside import INNER_LINKS, open_inside
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz")
 ZIP_ENDINGS = (".zip",)

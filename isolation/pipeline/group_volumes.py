@@ -11,10 +11,10 @@ import os
 from pathlib import Path
 from urllib.parse import quote
 
-from mesos_actor.isolation.inside import open_inside
-from mesos_actor.isolation.pipeline.paths import directory_name
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import GroupVolume
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.values import GroupVolume
+from ..inside import open_inside
+from .paths import directory_name
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 

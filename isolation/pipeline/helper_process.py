@@ -24,9 +24,9 @@ from typing import IO, Any
 
 import msgspec
 
-from mesos_actor.isolation.confinement.syscalls import PR_SET_PDEATHSIG, prctl
-from mesos_actor.isolation.images.errors import FULL_ERRNOS
-from mesos_actor.isolation.images.tar import Source
+from ..confinement.syscalls import PR_SET_PDEATHSIG, prctl
+from ..images.errors import FULL_ERRNOS
+from ..images.tar import Source
 
 MAX_SECONDS = 1_800
 """The CPU time limit. Also the wall-clock limit if the input is a local file."""

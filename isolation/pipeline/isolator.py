@@ -39,12 +39,12 @@ from typing import Any, Protocol
 
 import msgspec
 
-from mesos_actor.isolation.outlet import Outlet
-from mesos_actor.isolation.pipeline.exec_contexts import ExecContext, ExecContexts
-from mesos_actor.protocol.errors import InvalidInput, MesosActorError
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
-from mesos_actor.protocol.messages.values import NO_LIMITS, Statistics
+from ...protocol.errors import InvalidInput, MesosActorError
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer, Usage
+from ...protocol.messages.values import NO_LIMITS, Statistics
+from ..outlet import Outlet
+from .exec_contexts import ExecContext, ExecContexts
 
 
 class IsolatorError(MesosActorError):

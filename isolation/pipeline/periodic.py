@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, IsolatorContext
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.protocol.errors import MesosActorError
+from ...protocol.errors import MesosActorError
+from .isolator import BaseIsolator, IsolatorContext
+from .threads import Threads
 
 INTERVAL_S = 2.0
 

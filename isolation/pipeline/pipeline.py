@@ -17,21 +17,10 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
-from mesos_actor.isolation.launcher.client import IDLE_S
-from mesos_actor.isolation.pipeline.answers import NEVER_RAN, NOT_KNOWN
-from mesos_actor.isolation.pipeline.cleanup import Cleaner
-from mesos_actor.isolation.pipeline.container_table import Container, ContainerTable
-from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
-from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
-from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, Isolator, IsolatorError, Limitation
-from mesos_actor.isolation.pipeline.paths import make_sandboxes
-from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation, Sandbox, queue_of
-from mesos_actor.isolation.pipeline.threads import Threads
-from mesos_actor.isolation.pipeline.usage import measure
-from mesos_actor.protocol.fair_bounds import is_full_for
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
+from ...protocol.fair_bounds import is_full_for
+from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import (
     ContainerExited,
     ContainerStarted,
     ContainerUsage,
@@ -44,8 +33,19 @@ from mesos_actor.protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.ports import Outlet
+from ...protocol.messages.values import Command
+from ...protocol.ports import Outlet
+from ..launcher.client import IDLE_S
+from .answers import NEVER_RAN, NOT_KNOWN
+from .cleanup import Cleaner
+from .container_table import Container, ContainerTable
+from .exit_reports import EXIT_REPEAT_US, ExitReporter
+from .fetch import DEFAULT_SOURCES, Sources
+from .isolator import Contribution, Isolation, Isolator, IsolatorError, Limitation
+from .paths import make_sandboxes
+from .preparation import NotPrepared, Preparation, Sandbox, queue_of
+from .threads import Threads
+from .usage import measure
 
 MAX_CONTAINERS = 100_000
 """Maximum tracked containers. Further launches fail. (Equals AgentSettings.max_tasks.)"""

@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 import threading
 
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from .isolator import BaseIsolator, Contribution, Ending, IsolatorContext
 
 MAX_WAIT_S = 8.0
 """After this long, the launch goes ahead beside a process that the kernel has not ended."""

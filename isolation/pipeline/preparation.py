@@ -16,8 +16,12 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.isolation.disk.exemption import within_quotas
-from mesos_actor.isolation.pipeline.command import (
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ..disk.exemption import within_quotas
+from ..privacy.plan import with_privacy
+from .command import (
     CommandError,
     Owner,
     argv_of,
@@ -26,18 +30,14 @@ from mesos_actor.isolation.pipeline.command import (
     host_identity,
     owner_of,
 )
-from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
-from mesos_actor.isolation.pipeline.fetch import Sources, fetch
-from mesos_actor.isolation.pipeline.fetch_target import FetchError
-from mesos_actor.isolation.pipeline.group_volumes import make_group_volumes
-from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, Wait, context_of
-from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
-from mesos_actor.isolation.pipeline.rlimits import limits_of
-from mesos_actor.isolation.pipeline.volume_paths import link_volumes
-from mesos_actor.isolation.privacy.plan import with_privacy
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from .exec_contexts import ExecContexts
+from .fetch import Sources, fetch
+from .fetch_target import FetchError
+from .group_volumes import make_group_volumes
+from .isolator import Contribution, Isolation, IsolatorError, Wait, context_of
+from .paths import make_sandbox, sandbox_of
+from .rlimits import limits_of
+from .volume_paths import link_volumes
 
 _FULL = (28, 122)  # ENOSPC, EDQUOT
 

@@ -17,10 +17,10 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.runtime.checksummed import Unusable, seal, unseal
-from mesos_actor.runtime.file_names import naming
+from ...protocol.errors import StorageError
+from ...protocol.ids import ContainerId
+from ...runtime.checksummed import Unusable, seal, unseal
+from ...runtime.file_names import naming
 
 R = TypeVar("R", bound=msgspec.Struct)
 

@@ -12,9 +12,9 @@ import resource
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.protocol.messages.values import UNLIMITED, RLimit
-from mesos_actor.protocol.validation.rlimits import rlimits_error
+from ...protocol.messages.values import UNLIMITED, RLimit
+from ...protocol.validation.rlimits import rlimits_error
+from .command import CommandError
 
 CAP_SYS_RESOURCE = 24
 """linux/capability.h"""

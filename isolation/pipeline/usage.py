@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import Usage
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import Usage
 
 MAX_PROCESSES = 20_000
 """Maximum processes read per measurement. Beyond this, usage is underreported."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.paths import directory_name
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.operations import BoundVolume, VolumeDirectory
+from .paths import directory_name
 
 
 def directory_of(work_dir: Path, volume: VolumeDirectory) -> Path:

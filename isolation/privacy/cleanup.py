@@ -6,16 +6,16 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.containerizer import Containerizer
-from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
-from mesos_actor.isolation.privacy.probe import hiding_error
-from mesos_actor.isolation.privacy.secret_files import SecretFiles
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, ContainerId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.ports import Outlet
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, ContainerId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet
+from ..containerizer import Containerizer
+from ..pipeline.exec_contexts import ExecContexts
+from .probe import hiding_error
+from .secret_files import SecretFiles
 
 
 class PrivacyCleanup:

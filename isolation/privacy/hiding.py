@@ -14,9 +14,9 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.inside import make_inside, open_inside
-from mesos_actor.isolation.launcher.spawn import SpawnError
+from ..confinement import syscalls as linux_calls
+from ..inside import make_inside, open_inside
+from ..launcher.spawn import SpawnError
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446

@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any
 
 import mesos_actor
-from mesos_actor.isolation.cgroups.tree import tree_of
-from mesos_actor.isolation.inside import real_path
-from mesos_actor.isolation.pipeline.fetch import Hidden
+
+from ..cgroups.tree import tree_of
+from ..inside import real_path
+from ..pipeline.fetch import Hidden
 
 TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
 """Directory -> its name in the sandbox, where the task's disk limit counts it."""

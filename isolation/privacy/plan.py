@@ -10,19 +10,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.cgroups.tree import tree_of
-from mesos_actor.isolation.confinement import seccomp
-from mesos_actor.isolation.pipeline import volume_paths
-from mesos_actor.isolation.pipeline.command import directory_of
-from mesos_actor.isolation.pipeline.fetch import MEMORY_DIRECTORY, Hidden
-from mesos_actor.isolation.pipeline.isolator import Contribution
-from mesos_actor.isolation.pipeline.paths import directory_name, sandboxes_of
-from mesos_actor.isolation.privacy import own_view
-from mesos_actor.isolation.privacy.secret_files import SecretFiles
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.validation import capabilities
-from mesos_actor.protocol.validation.team_limits import MEM_PER_TERMINAL_BYTES
+from ...protocol import environment
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.validation import capabilities
+from ...protocol.validation.team_limits import MEM_PER_TERMINAL_BYTES
+from ..cgroups.tree import tree_of
+from ..confinement import seccomp
+from ..pipeline import volume_paths
+from ..pipeline.command import directory_of
+from ..pipeline.fetch import MEMORY_DIRECTORY, Hidden
+from ..pipeline.isolator import Contribution
+from ..pipeline.paths import directory_name, sandboxes_of
+from . import own_view
+from .secret_files import SecretFiles
 
 SECRETS_INSIDE = "/run/secrets"
 """The directory of the secrets in a container with an image, as in Docker."""

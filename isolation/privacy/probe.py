@@ -27,8 +27,8 @@ def hiding_error(directory: Path) -> str:
 
 def main() -> None:
     """Take the steps of a private launch (plan.py) for the directory in `sys.argv[1]`, and print what fails."""
-    from mesos_actor.isolation.confinement import entry
-    from mesos_actor.isolation.launcher.spawn import SpawnError
+    from ..confinement import entry
+    from ..launcher.spawn import SpawnError
 
     found, user_id, group_id = Path(sys.argv[1]).stat(), os.geteuid(), os.getegid()
     fields: dict[str, Any] = {"hidden": [[sys.argv[1], found.st_dev, found.st_ino]], "kept": [], "no_new_privs": True}

@@ -13,11 +13,11 @@ import threading
 from collections.abc import Iterable
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.fetch import MEMORY_DIRECTORY
-from mesos_actor.isolation.pipeline.paths import directory_name
-from mesos_actor.isolation.removal import remove_all
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.secrets import SecretValue
+from ...protocol.ids import ContainerId
+from ...protocol.messages.secrets import SecretValue
+from ..pipeline.fetch import MEMORY_DIRECTORY
+from ..pipeline.paths import directory_name
+from ..removal import remove_all
 
 _LOCK = threading.Lock()
 

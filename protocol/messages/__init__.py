@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 from types import ModuleType
 
-from mesos_actor.protocol.messages import (
+from . import (
     access,
     agent_api,
     agents,
@@ -39,7 +39,7 @@ from mesos_actor.protocol.messages import (
     values,
     watching,
 )
-from mesos_actor.protocol.messages.base import Message, Record, Value
+from .base import Message, Record, Value
 
 __all__ = ["MESSAGES", "RECORDS", "Message", "Record", "Value"]
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import OperationId, Principal, Role
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Few, Id
+from ..ids import OperationId, Principal, Role
+from .base import Message, Value
+from .bounds import Few, Id
 
 
 class AccessRule(Value, frozen=True):

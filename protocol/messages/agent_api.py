@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import ContainerId, FrameworkId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.listings import DirectoryEntry
+from ..ids import ContainerId, FrameworkId
+from .base import Message
+from .listings import DirectoryEntry
 
 
 class AwaitDrain(Message, frozen=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import (
+from ..ids import (
     AgentId,
     ClusterId,
     ExecutorId,
@@ -13,14 +13,14 @@ from mesos_actor.protocol.ids import (
     Term,
     UpdateId,
 )
-from mesos_actor.protocol.messages.access import AccessTable
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.bounds import All, Data, Few, Id, Many, Text
-from mesos_actor.protocol.messages.history import LaunchOrigin
-from mesos_actor.protocol.messages.operations import ResourceState
-from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.messages.values import AgentInfo, Condition, ExecutorReport, FrameworkInfo, Task, TaskReport
-from mesos_actor.protocol.resources.bundle import Resources
+from ..resources.bundle import Resources
+from .access import AccessTable
+from .base import Message
+from .bounds import All, Data, Few, Id, Many, Text
+from .history import LaunchOrigin
+from .operations import ResourceState
+from .secrets import SecretValue
+from .values import AgentInfo, Condition, ExecutorReport, FrameworkInfo, Task, TaskReport
 
 # -- agent to master ------------------------------------------------------------------------------------------------
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.check_values import Check
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from ..ids import ContainerId
+from .base import Message
+from .check_values import Check
+from .containers import LaunchContainer
 
 
 class StartCheck(Message, frozen=True):

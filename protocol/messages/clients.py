@@ -6,15 +6,15 @@ JSON text, because people and programs of other versions read them.
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
-from mesos_actor.protocol.messages.access import ChangeAccess
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.bounds import Data, Few, Id, Match, Row, Text
-from mesos_actor.protocol.messages.hosts import ChangeMaintenance, CordonAgent, UncordonAgent
-from mesos_actor.protocol.messages.operations import ChangeResources
-from mesos_actor.protocol.messages.quotas import UpdateQuotas
-from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.protocol.messages.secrets import PutSecret, RemoveSecret
+from ..ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
+from .access import ChangeAccess
+from .base import Message
+from .bounds import Data, Few, Id, Match, Row, Text
+from .hosts import ChangeMaintenance, CordonAgent, UncordonAgent
+from .operations import ChangeResources
+from .quotas import UpdateQuotas
+from .scheduler import Teardown
+from .secrets import PutSecret, RemoveSecret
 
 MAX_PAGE = 1_000
 """The maximum number of rows in one reply."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.messages.base import Value
-from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Variables
-from mesos_actor.protocol.messages.container_values import ContainerSpec, SecretUse, VolumeMount
+from .base import Value
+from .bounds import Few, Id, Many, Strings, Variables
+from .container_values import ContainerSpec, SecretUse, VolumeMount
 
 
 class Uri(Value, frozen=True):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.messages.base import Value
-from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
+from .base import Value
+from .bounds import Few, Id, Many, Text
 
 
 class Volume(Value, frozen=True):

@@ -6,14 +6,14 @@ delay a launch, or report an OOM kill.
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Data, Id, Text
-from mesos_actor.protocol.messages.operations import BoundVolume
-from mesos_actor.protocol.messages.secrets import SecretValue
-from mesos_actor.protocol.messages.values import NO_LIMITS, Command, OutputLimit, Statistics, TaskLimits
-from mesos_actor.protocol.ownership import LOCAL, TRUSTED
-from mesos_actor.protocol.resources.bundle import Resources
+from ..ids import ContainerId, FrameworkId, OperationId
+from ..ownership import LOCAL, TRUSTED
+from ..resources.bundle import Resources
+from .base import Message, Value
+from .bounds import Data, Id, Text
+from .operations import BoundVolume
+from .secrets import SecretValue
+from .values import NO_LIMITS, Command, OutputLimit, Statistics, TaskLimits
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
 

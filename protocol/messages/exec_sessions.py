@@ -6,11 +6,11 @@ by ExecResult or Refused, and can be repeated safely.
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import ContainerId, OperationId
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Data, Id, Text
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Command
+from ..ids import ContainerId, OperationId
+from .base import Message, Value
+from .bounds import Data, Id, Text
+from .containers import LaunchContainer
+from .values import Command
 
 CHUNK_BYTES = 64 << 10
 """Limit on the input of one WriteExec and the output of one ExecResult."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from mesos_actor.protocol.ids import FrameworkId, Principal
-from mesos_actor.protocol.messages.base import Message
+from ..ids import FrameworkId, Principal
+from .base import Message
 
 
 class FrameworkOpened(Message, frozen=True):

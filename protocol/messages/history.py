@@ -16,9 +16,9 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from mesos_actor.protocol.ids import Address, AgentId, OperationId
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Few, Id, Many, Match, Text
+from ..ids import Address, AgentId, OperationId
+from .base import Message, Value
+from .bounds import Few, Id, Many, Match, Text
 
 MAX_ROWS = 2_500
 """Rows of one table in one message."""
@@ -155,7 +155,7 @@ class HistoryConfirmed(Message, frozen=True):
 
 
 class QueryHistory(Message, frozen=True):
-    """Reads the history; see runtime/history/queries.py. Answer: QueryResult, or Refused."""
+    """Reads the history; see features/history/shell/queries.py. Answer: QueryResult, or Refused."""
 
     operation_id: Id[OperationId]
     table: Literal["tasks", "frameworks", "usage"]

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
-from mesos_actor.protocol.messages.values import Unavailability
+from ..ids import Address, AgentId, FrameworkId, OperationId
+from .base import Message, Value
+from .bounds import Few, Id, Many, Text
+from .values import Unavailability
 
 HANDLES_DRAINS = "mesos-actor/handles-drains"
 """A framework with this label ends its own tasks on a draining agent. Only a forced drain kills them."""

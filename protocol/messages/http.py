@@ -6,8 +6,8 @@ marked `last`. If the client disconnects first, HttpGone ends the exchange.
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.messages.base import Message
+from ..ids import Principal
+from .base import Message
 
 Headers = tuple[tuple[str, str], ...]
 

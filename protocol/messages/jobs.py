@@ -10,10 +10,10 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Few, Id, Many
-from mesos_actor.protocol.messages.values import FrameworkInfo
+from ..ids import FrameworkId, OperationId, Principal
+from .base import Message, Value
+from .bounds import Few, Id, Many
+from .values import FrameworkInfo
 
 MAX_CHUNK_BYTES = 512 << 10
 """The size of one chunk, which must fit in a registry command together with a FrameworkInfo."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Few, Id, Text
+from ..ids import ContainerId, FrameworkId, OperationId
+from .base import Message, Value
+from .bounds import Few, Id, Text
 
 MAX_LISTINGS = 100
 """Limit on the listings that an agent works on at once."""

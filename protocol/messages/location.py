@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.messages.base import Value
+from .base import Value
 
 
 class Location(Value, frozen=True):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Literal
 
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Few, Id
-from mesos_actor.protocol.resources.bundle import Resources
+from ..ids import FrameworkId
+from ..resources.bundle import Resources
+from .base import Message, Value
+from .bounds import Few, Id
 
 FaultKind = Literal["unplaced", "failing", "unready", "given-up", "update-stopped", "starved", "run-failed"]
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Term
-from mesos_actor.protocol.messages.base import Message, Value
+from ..ids import Address, ClusterId, OperationId, Term
+from .base import Message, Value
 
 MAX_BACKUP_BYTES = 1 << 30
 """Larger registry backup files are refused unread. 100,000 agents with their attributes take about 40 MB."""

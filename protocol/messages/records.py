@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.protocol.messages.check_values import CheckState
-from mesos_actor.protocol.messages.history import LaunchOrigin
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.messages.values import (
+from ..ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
+from ..task_state import TaskState
+from .base import Record
+from .check_values import CheckState
+from .history import LaunchOrigin
+from .location import Location
+from .values import (
     ExecutorInfo,
     FrameworkInfo,
     Status,
     Task,
     TaskReport,
 )
-from mesos_actor.protocol.task_state import TaskState
 
 
 class SubscriptionRecord(Record, frozen=True):
@@ -33,7 +33,7 @@ class SubscriptionRecord(Record, frozen=True):
 
 class UserRecord(Record, frozen=True):
     """A framework's key `user/<key>`: opaque data persisted by the framework's own code. Also an agent's keys
-    `accounting…` (actors/accounting/accountant.py)."""
+    `accounting…` (features/history/accountant.py)."""
 
     data: bytes
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term
-from mesos_actor.protocol.messages.access import AccessRule, AccessTable, AuditLine
-from mesos_actor.protocol.messages.base import Message, Record
-from mesos_actor.protocol.messages.events import ClusterEvent
-from mesos_actor.protocol.messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
-from mesos_actor.protocol.messages.jobs import Job
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
+from ..ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term
+from .access import AccessRule, AccessTable, AuditLine
+from .base import Message, Record
+from .events import ClusterEvent
+from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
+from .jobs import Job
+from .quotas import Quota
+from .values import AgentInfo, FrameworkInfo
 
 # -- records --------------------------------------------------------------------------------------------------------
 

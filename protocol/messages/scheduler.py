@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import (
+from ..ids import (
     Address,
     AgentId,
     ClusterId,
@@ -16,9 +16,9 @@ from mesos_actor.protocol.ids import (
     Term,
     UpdateId,
 )
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.bounds import Data, Few, Id, Many, Text
-from mesos_actor.protocol.messages.values import Demand, Filters, FrameworkInfo, Launch, Offer, Status
+from .base import Message
+from .bounds import Data, Few, Id, Many, Text
+from .values import Demand, Filters, FrameworkInfo, Launch, Offer, Status
 
 # -- framework to master --------------------------------------------------------------------------------------------
 

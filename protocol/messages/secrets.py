@@ -6,9 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from mesos_actor.protocol.ids import OperationId, Role
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Id
+from ..ids import OperationId, Role
+from .base import Message, Value
+from .bounds import Id
 
 MAX_SECRET_BYTES = 64 << 10
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.protocol.ids import (
+from ..ids import (
     Address,
     AgentId,
     ContainerId,
@@ -20,24 +20,24 @@ from mesos_actor.protocol.ids import (
     TaskId,
     UpdateId,
 )
-from mesos_actor.protocol.messages.base import Value
-from mesos_actor.protocol.messages.bounds import Few, Id, Many, Tasks, Text, Variables
-from mesos_actor.protocol.messages.check_values import PURPOSES, Check, CheckStatus
-from mesos_actor.protocol.messages.command_values import Command as Command
-from mesos_actor.protocol.messages.command_values import GroupVolume as GroupVolume
-from mesos_actor.protocol.messages.command_values import OutputLimit as OutputLimit
-from mesos_actor.protocol.messages.command_values import RLimit as RLimit
-from mesos_actor.protocol.messages.command_values import Uri as Uri
-from mesos_actor.protocol.messages.container_values import ContainerSpec as ContainerSpec
-from mesos_actor.protocol.messages.container_values import PortMapping as PortMapping
-from mesos_actor.protocol.messages.container_values import SecretUse as SecretUse
-from mesos_actor.protocol.messages.container_values import Volume as Volume
-from mesos_actor.protocol.messages.container_values import VolumeMount as VolumeMount
-from mesos_actor.protocol.messages.discovery import Discovery
-from mesos_actor.protocol.ownership import PREEMPTION
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
-from mesos_actor.protocol.resources.operations import ResourceOperation
-from mesos_actor.protocol.task_state import Reason, Source, TaskState
+from ..ownership import PREEMPTION
+from ..resources.bundle import Attributes, Resources
+from ..resources.operations import ResourceOperation
+from ..task_state import Reason, Source, TaskState
+from .base import Value
+from .bounds import Few, Id, Many, Tasks, Text, Variables
+from .check_values import PURPOSES, Check, CheckStatus
+from .command_values import Command as Command
+from .command_values import GroupVolume as GroupVolume
+from .command_values import OutputLimit as OutputLimit
+from .command_values import RLimit as RLimit
+from .command_values import Uri as Uri
+from .container_values import ContainerSpec as ContainerSpec
+from .container_values import PortMapping as PortMapping
+from .container_values import SecretUse as SecretUse
+from .container_values import Volume as Volume
+from .container_values import VolumeMount as VolumeMount
+from .discovery import Discovery
 
 DEFAULT_KILL_GRACE_MS = 3_000
 """Time from TERM to KILL for a command task, unless the task or the kill sets it (Mesos: built-in executors, 3 s)."""

@@ -15,7 +15,7 @@ merged changes are harmless. A task's intermediate states are in its history.
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import (
+from ..ids import (
     Address,
     AgentId,
     ClusterId,
@@ -29,17 +29,17 @@ from mesos_actor.protocol.ids import (
     TaskId,
     Term,
 )
-from mesos_actor.protocol.messages.access import AccessTable
-from mesos_actor.protocol.messages.base import Message, Value
-from mesos_actor.protocol.messages.bounds import Counts, Few, Id, Many, Text, Variables
-from mesos_actor.protocol.messages.discovery import Discovery
-from mesos_actor.protocol.messages.hosts import Cordon, Maintenance
-from mesos_actor.protocol.messages.operations import ResourceState
-from mesos_actor.protocol.messages.progress import Progress
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.messages.values import AgentInfo, Condition, Demand, FrameworkInfo
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState
+from ..resources.bundle import Resources
+from ..task_state import TaskState
+from .access import AccessTable
+from .base import Message, Value
+from .bounds import Counts, Few, Id, Many, Text, Variables
+from .discovery import Discovery
+from .hosts import Cordon, Maintenance
+from .operations import ResourceState
+from .progress import Progress
+from .quotas import Quota
+from .values import AgentInfo, Condition, Demand, FrameworkInfo
 
 HIDDEN = FrameworkId("hidden")
 """On a client's page: the framework of all work that the client may not see. Older leaders send its rows."""
@@ -243,4 +243,4 @@ class TermMeasured(Message, frozen=True):
     metrics: Many[tuple[Text, float]] = ()
     """The name of each metric (actors/metrics/series.py), and its value."""
     frameworks: Many[tuple[Id[FrameworkId], Counts]] = ()
-    """The counters of each framework that are not 0 (actors/metrics/traffic.py)."""
+    """The counters of each framework that are not 0 (features/gateway/metrics/traffic.py)."""

@@ -11,8 +11,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.resources.details import (
+from ..errors import InvalidInput
+from .details import (
     NO_DETAILS,
     NO_VOLUME,
     REVOCABLE,
@@ -20,7 +20,7 @@ from mesos_actor.protocol.resources.details import (
     PersistentVolume,
     Reservation,
 )
-from mesos_actor.protocol.resources.text import invalid
+from .text import invalid
 
 Json = dict[str, Any]
 Format = Literal["old", "new", "both"]

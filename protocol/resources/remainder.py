@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.resources.bundle import Resources, total
+from .bundle import Resources, total
 
 
 class Remainder:

@@ -7,13 +7,13 @@ from collections.abc import Iterable
 
 import msgspec
 
-from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, RIGHTS, is_group
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import role_error
-from mesos_actor.protocol.messages.access import AccessRule, AccessTable
-from mesos_actor.protocol.messages.bounds import MAX_FEW
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.validation.network import BRIDGE, MAX_SEGMENT, SEGMENTS
+from ..access import AGENT_USER, GROUP_PREFIX, RIGHTS, is_group
+from ..errors import InvalidInput
+from ..ids import role_error
+from ..messages.access import AccessRule, AccessTable
+from ..messages.bounds import MAX_FEW
+from ..ownership import TRUSTED
+from .network import BRIDGE, MAX_SEGMENT, SEGMENTS
 
 MAX_TABLE_BYTES = 128 << 10
 """The encoded size of the table, which every agent receives and stores."""

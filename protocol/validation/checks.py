@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 
-from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS
-from mesos_actor.protocol.messages.capabilities import CHECKS_CAPABILITY
-from mesos_actor.protocol.messages.check_values import COMMAND, KINDS, Check
-from mesos_actor.protocol.messages.values import AgentInfo, ContainerSpec, Task
-from mesos_actor.protocol.resources.text import shown
+from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS
+from ..messages.capabilities import CHECKS_CAPABILITY
+from ..messages.check_values import COMMAND, KINDS, Check
+from ..messages.values import AgentInfo, ContainerSpec, Task
+from ..resources.text import shown
 
 MIN_INTERVAL_MS = 100
 MAX_CHECK_MS = 365 * 24 * 3_600 * 1_000

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.values import ContainerSpec, Volume
-from mesos_actor.protocol.resources.text import shown
-from mesos_actor.protocol.validation.capabilities import remaining
-from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
-from mesos_actor.protocol.validation.network import NETWORKS, ports_error
+from ..errors import InvalidInput
+from ..messages.values import ContainerSpec, Volume
+from ..resources.text import shown
+from .capabilities import remaining
+from .image_reference import DOCKER_ARCHIVE, parse_image_reference
+from .network import NETWORKS, ports_error
 
 DOCKER, LINUX = "docker", "linux"
 TYPES = ("", DOCKER, LINUX)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES
-from mesos_actor.protocol.messages.discovery import VISIBILITIES, Discovery
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.resources.text import shown
+from ..messages.bounds import MAX_LABELS_BYTES
+from ..messages.discovery import VISIBILITIES, Discovery
+from ..messages.values import Task
+from ..resources.text import shown
 
 MAX_SHUTDOWN_DELAY_MS = 600_000
 

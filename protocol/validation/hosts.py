@@ -7,10 +7,10 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_NAME_CHARS
-from mesos_actor.protocol.messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
-from mesos_actor.protocol.messages.values import AgentInfo
+from ..errors import InvalidInput
+from ..messages.bounds import MAX_FEW, MAX_NAME_CHARS
+from ..messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
+from ..messages.values import AgentInfo
 
 MAX_MACHINES = MAX_FEW
 """Limit on the machines of the whole schedule."""

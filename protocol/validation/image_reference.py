@@ -18,8 +18,8 @@ import contextlib
 import re
 from collections.abc import Iterable
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.base import Value
+from ..errors import InvalidInput
+from ..messages.base import Value
 
 DEFAULT_REGISTRY = "docker.io"
 _FORMER_DEFAULT = "index.docker.io"

@@ -10,12 +10,12 @@ import re
 from collections.abc import Mapping
 from decimal import Decimal
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.values import UNLIMITED, HugePages, RLimit, TaskLimits
-from mesos_actor.protocol.resources.bundle import MIB
-from mesos_actor.protocol.resources.text import milli_of, shown
-from mesos_actor.protocol.validation.limits import range_error
-from mesos_actor.protocol.validation.rlimits import rlimits_error
+from ..errors import InvalidInput
+from ..messages.values import UNLIMITED, HugePages, RLimit, TaskLimits
+from ..resources.bundle import MIB
+from ..resources.text import milli_of, shown
+from .limits import range_error
+from .rlimits import rlimits_error
 
 NAMES = (
     *("cpus", "mem", "pids", "cpus_burst", "mem_high", "io_weight"),

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, HugePages, TaskLimits
-from mesos_actor.protocol.resources.bundle import Resource, Resources
+from ..messages.values import NO_LIMITS, UNLIMITED, HugePages, TaskLimits
+from ..resources.bundle import Resource, Resources
 
 MAX_CPUS_MILLI = 8_192_000
 MIN_BYTES = 1

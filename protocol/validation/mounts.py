@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
-from mesos_actor.protocol.messages.container_values import VolumeMount
-from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.resources.bundle import Resource, Resources
-from mesos_actor.protocol.resources.details import mount_path_error
-from mesos_actor.protocol.resources.text import shown
+from ..messages.container_values import VolumeMount
+from ..messages.values import Command
+from ..resources.bundle import Resource, Resources
+from ..resources.details import mount_path_error
+from ..resources.text import shown
 
 MAX_MOUNTS = 32
 """Persistent volumes of one command."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 
-from mesos_actor.protocol.messages.values import ContainerSpec, PortMapping
-from mesos_actor.protocol.resources.bundle import Resources
+from ..messages.values import ContainerSpec, PortMapping
+from ..resources.bundle import Resources
 
 BRIDGE = "bridge"
 MAX_SEGMENT = 15

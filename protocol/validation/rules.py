@@ -12,9 +12,9 @@ from collections.abc import Container, Mapping, Sequence
 
 import msgspec
 
-from mesos_actor.protocol.ids import ExecutorId, FrameworkId, Principal, Role, TaskId, id_error, role_error
-from mesos_actor.protocol.messages.agents import RegisterAgent
-from mesos_actor.protocol.messages.bounds import (
+from ..ids import ExecutorId, FrameworkId, Principal, Role, TaskId, id_error, role_error
+from ..messages.agents import RegisterAgent
+from ..messages.bounds import (
     MAX_CARRIED_BYTES,
     MAX_COMMAND_BYTES,
     MAX_EXECUTOR_BYTES,
@@ -26,7 +26,7 @@ from mesos_actor.protocol.messages.bounds import (
     MAX_PATH_CHARS,
     MAX_URIS,
 )
-from mesos_actor.protocol.messages.values import (
+from ..messages.values import (
     MAX_REFUSE_MS,
     AgentInfo,
     Command,
@@ -37,21 +37,21 @@ from mesos_actor.protocol.messages.values import (
     Task,
     TaskReport,
 )
-from mesos_actor.protocol.priorities import PRIORITY_LABEL, priority_error
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import checkpointed
-from mesos_actor.protocol.resources.text import shown
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.protocol.validation.checks import checks_error
-from mesos_actor.protocol.validation.container import container_error
-from mesos_actor.protocol.validation.discovery import discovery_error, shutdown_delay_error
-from mesos_actor.protocol.validation.limits import executor_task_error, limits_error
-from mesos_actor.protocol.validation.mounts import mounts_error
-from mesos_actor.protocol.validation.network import published_error
-from mesos_actor.protocol.validation.output_limit import output_error
-from mesos_actor.protocol.validation.rlimits import rlimits_error
-from mesos_actor.protocol.validation.secrets import secret_uses_error, secrets_error
-from mesos_actor.protocol.validation.uris import uri_error
+from ..priorities import PRIORITY_LABEL, priority_error
+from ..resources.bundle import Resources
+from ..resources.operations import checkpointed
+from ..resources.text import shown
+from ..task_state import TaskState
+from .checks import checks_error
+from .container import container_error
+from .discovery import discovery_error, shutdown_delay_error
+from .limits import executor_task_error, limits_error
+from .mounts import mounts_error
+from .network import published_error
+from .output_limit import output_error
+from .rlimits import rlimits_error
+from .secrets import secret_uses_error, secrets_error
+from .uris import uri_error
 
 MAX_DEMAND_PARTS = 10_000
 """Kinds, ranges and items of resources in all demands of a framework together."""

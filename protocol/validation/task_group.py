@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 
-from mesos_actor.protocol.ids import TaskId
-from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS
-from mesos_actor.protocol.messages.capabilities import GROUPS_CAPABILITY
-from mesos_actor.protocol.messages.values import AgentInfo, Command, GroupVolume, Task
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.text import shown
-from mesos_actor.protocol.validation.checks import unsupported_error
-from mesos_actor.protocol.validation.container import DOCKER, mount_point_error
-from mesos_actor.protocol.validation.rules import fits, task_error
+from ..ids import TaskId
+from ..messages.bounds import MAX_NAME_CHARS
+from ..messages.capabilities import GROUPS_CAPABILITY
+from ..messages.values import AgentInfo, Command, GroupVolume, Task
+from ..resources.bundle import Resources
+from ..resources.text import shown
+from .checks import unsupported_error
+from .container import DOCKER, mount_point_error
+from .rules import fits, task_error
 
 MAX_GROUP_TASKS = 100
 """A group is validated and launched in one turn of the master."""

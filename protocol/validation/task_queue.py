@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.protocol.messages.capabilities import QUEUES_CAPABILITY
-from mesos_actor.protocol.messages.values import AgentInfo, Task
-from mesos_actor.protocol.task_state import Reason, TaskState
+from ..messages.capabilities import QUEUES_CAPABILITY
+from ..messages.values import AgentInfo, Task
+from ..task_state import Reason, TaskState
 
 MAX_QUEUED = 31
 """Limit on the tasks that are queued behind one task."""

@@ -8,16 +8,16 @@ from typing import ClassVar
 
 import msgspec
 
-from mesos_actor.actors.agent_parts import retained_data
-from mesos_actor.actors.master_parts.tables.entries import TaskEntry
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.access import AccessRule, AccessTable
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import QueryResult
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.executors import ExecutorUpdate
-from mesos_actor.protocol.messages.registry import (
+from ...actors.agent_parts import retained_data
+from ...actors.master_parts.tables.entries import TaskEntry
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.access import AccessRule, AccessTable
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import QueryResult
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.executors import ExecutorUpdate
+from ...protocol.messages.registry import (
     FIRST_VERSION,
     AccessRecord,
     AppendAudit,
@@ -35,15 +35,15 @@ from mesos_actor.protocol.messages.registry import (
     SetSecret,
     SetWeight,
 )
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Acknowledge, Decline, Update
-from mesos_actor.protocol.messages.secrets import PutSecret
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.messages.watching import Changes
-from mesos_actor.protocol.ownership import LOCAL, TRUSTED
-from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.world.trace import Event
+from ...protocol.messages.scheduler import Accept, AcceptGang, Acknowledge, Decline, Update
+from ...protocol.messages.secrets import PutSecret
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.messages.watching import Changes
+from ...protocol.ownership import LOCAL, TRUSTED
+from ..cluster.cluster import SimCluster
+from ..cluster.masters import SimMaster
+from ..world.trace import Event
+from .base import AGENT, ClusterInvariant
 
 MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.messages.history import HistoryConfirmed, HistoryRows, ReportHistory, TaskHistory
-from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.runtime.history.store import TASKS
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.world.trace import Event
+from ...features.history.shell.store import TASKS
+from ...protocol.messages.history import HistoryConfirmed, HistoryRows, ReportHistory, TaskHistory
+from ...protocol.messages.scheduler import Update
+from ...protocol.task_state import TERMINAL
+from ..cluster.agents import SimAgent
+from ..cluster.cluster import SimCluster
+from ..cluster.masters import SimMaster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 ROUNDING_MS = 100
 """The tolerance for each task: every charge is rounded down to a millisecond."""
@@ -47,7 +47,7 @@ class UsageIsCountedOnce(ClusterInvariant):
         if 2 * sum(master.wipes for master in self.sim.masters) > len(self.sim.masters):
             return  # all copies of a row may have been wiped
         for agent in self.sim.agents:
-            if agent.up and agent.actor.accountant.enabled and agent.actor.accountant.is_settled:
+            if agent.up and agent.accountant.enabled and agent.accountant.is_settled:
                 self._judge(agent)
 
     def _judge(self, agent: SimAgent) -> None:

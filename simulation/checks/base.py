@@ -11,26 +11,26 @@ from typing import ClassVar, NoReturn
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
-from mesos_actor.actors.agent_parts.workload import TaskRun as AgentRun
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.master_parts.tables.cluster_state import AgentEntry
-from mesos_actor.protocol.errors import DiskFull, InternalError
-from mesos_actor.protocol.ids import FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RegisterAgent
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ContainersRecovered, LaunchContainer
-from mesos_actor.protocol.messages.records import StreamRecord
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Update
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.resources.bundle import Resources, total
-from mesos_actor.protocol.resources.operations import as_declared
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.world.trace import Event
-from mesos_actor.simulation.world.world import InvariantViolation, World
+from ...actors.agent_parts.ended_tasks import acknowledged_streams
+from ...actors.agent_parts.workload import TaskRun as AgentRun
+from ...actors.master import Master
+from ...actors.master_parts.tables.cluster_state import AgentEntry
+from ...protocol.errors import DiskFull, InternalError
+from ...protocol.ids import FrameworkId, TaskId
+from ...protocol.messages.agents import AcknowledgeUpdate, RegisterAgent
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import ContainersRecovered, LaunchContainer
+from ...protocol.messages.records import StreamRecord
+from ...protocol.messages.scheduler import Accept, AcceptGang, Update
+from ...protocol.messages.values import Status
+from ...protocol.resources.bundle import Resources, total
+from ...protocol.resources.operations import as_declared
+from ...protocol.task_state import TERMINAL, TaskState
+from ..cluster.agents import SimAgent
+from ..cluster.cluster import SimCluster
+from ..cluster.frameworks import SimFramework
+from ..world.trace import Event
+from ..world.world import InvariantViolation, World
 
 LOOK_AT_ALL_EVERY = 50
 """Number of master timer events between full checks of its tables."""

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.batch_order import Kept
-from mesos_actor.actors.schedulers.batch_state import INDEX, LOST
-from mesos_actor.actors.schedulers.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
-from mesos_actor.actors.schedulers.specs import BatchSpec
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Offers, Update
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.simulation.checks.base import ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.world.trace import Event
+from ...features.jobs.batch.order import Kept
+from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.batch.state import INDEX, LOST
+from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
+from ...features.jobs.specs.jobs import BatchSpec
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.scheduler import Accept, AcceptGang, Offers, Update
+from ...protocol.messages.values import Task
+from ...protocol.task_state import TERMINAL, TaskState
+from ..cluster.cluster import SimCluster
+from ..cluster.frameworks import SimFramework
+from ..world.trace import Event
+from .base import ClusterInvariant, TaskKey
 
 GroupKey = tuple[FrameworkId, str]
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.commands.runs import JobRun
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
-from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.command_user import JOB, CommandUser, JobRecord
-from mesos_actor.simulation.world.trace import Event
+from ...features.commands.runs import JobRun
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.scheduler import Accept, AcceptGang
+from ..cluster.cluster import SimCluster
+from ..cluster.command_user import JOB, CommandUser, JobRecord
+from ..world.trace import Event
+from .base import AGENT, ClusterInvariant
 
 
 class NoCommandTwice(ClusterInvariant):

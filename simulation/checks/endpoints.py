@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.agent_parts.workload import TaskRun
-from mesos_actor.protocol.messages.agents import KillTask
-from mesos_actor.protocol.messages.containers import KillContainer
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.agent_parts.workload import TaskRun
+from ...protocol.messages.agents import KillTask
+from ...protocol.messages.containers import KillContainer
+from ...protocol.task_state import TaskState
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import AGENT, ClusterInvariant, TaskKey
 
 CLOCK_TOLERANCE = 0.9
 """The share of a delay that must pass in true time: an agent's clock may run fast."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mesos_actor.simulation.checks.mirror import differences
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.gateways import SimGateway
-from mesos_actor.simulation.cluster.http_scheduler import HttpScheduler
-from mesos_actor.simulation.world.world import InvariantViolation
+from ..cluster.cluster import SimCluster
+from ..cluster.gateways import SimGateway
+from ..cluster.http_scheduler import HttpScheduler
+from ..world.world import InvariantViolation
+from .mirror import differences
 
 STEP_S = 5
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 
-from mesos_actor.actors.agent_parts.workload import TaskRun
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.check_values import GENERAL, HEALTH, Check
-from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck
-from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.agent_parts.workload import TaskRun
+from ...protocol.ids import ContainerId
+from ...protocol.messages.base import Message
+from ...protocol.messages.check_values import GENERAL, HEALTH, Check
+from ...protocol.messages.checks import ProbeResult, StartCheck
+from ...protocol.messages.scheduler import Update
+from ...protocol.messages.values import Status
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 
 class HealthFollowsProbes(ClusterInvariant):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from itertools import islice
 
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.master_parts.membership.recall import SAME_CLOCK_US
-from mesos_actor.actors.master_parts.tables.entries import TaskEntry
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, Pong, RegisterAgent
-from mesos_actor.protocol.messages.containers import ContainersRecovered
-from mesos_actor.protocol.messages.values import TaskReport
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.master import Master
+from ...actors.master_parts.membership.recall import SAME_CLOCK_US
+from ...actors.master_parts.tables.entries import TaskEntry
+from ...protocol.ids import ContainerId, FrameworkId, TaskId
+from ...protocol.messages.agents import AcknowledgeUpdate, Pong, RegisterAgent
+from ...protocol.messages.containers import ContainersRecovered
+from ...protocol.messages.values import TaskReport
+from ..cluster.agents import SimAgent
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 SURE_AFTER_US = 60_000_000
 """If a task ended this long before a master became leader, the master can only have learned of it from an agent."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.protocol.messages.agents import KillTask, RunTasks
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.ownership import DRAIN
-from mesos_actor.simulation.checks.base import ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...features.jobs.service.scheduler import Service
+from ...protocol.messages.agents import KillTask, RunTasks
+from ...protocol.messages.base import Message
+from ...protocol.ownership import DRAIN
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant, TaskKey
 
 
 class CordonsAreRespected(ClusterInvariant):

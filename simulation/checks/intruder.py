@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import FrameworkId, Principal, Role
-from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import FileData, ReadFile
-from mesos_actor.protocol.messages.listings import FileList, ListFiles
-from mesos_actor.protocol.messages.registry import AgentRecord, Committed, FrameworkRecord, WeightRecord
-from mesos_actor.protocol.messages.scheduler import (
+from ...protocol.ids import FrameworkId, Principal, Role
+from ...protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import FileData, ReadFile
+from ...protocol.messages.listings import FileList, ListFiles
+from ...protocol.messages.registry import AgentRecord, Committed, FrameworkRecord, WeightRecord
+from ...protocol.messages.scheduler import (
     ExecutorLost,
     FromExecutor,
     Instruction,
@@ -17,13 +17,13 @@ from mesos_actor.protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.protocol.ownership import may_act_for
-from mesos_actor.simulation.checks.access import KnowsTheRules
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
-from mesos_actor.simulation.world.trace import Event
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import may_act_for
+from ..cluster.cluster import SimCluster
+from ..cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
+from ..world.trace import Event
+from .access import KnowsTheRules
+from .base import ClusterInvariant
 
 
 class NobodyActsForAnother(ClusterInvariant):

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.jobs.log import JobLog
-from mesos_actor.actors.jobs.submission import read_state
-from mesos_actor.actors.schedulers.cron import CRON_LABEL, SCHEDULED_TIME
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.jobs import SubmitJob, WriteJob
-from mesos_actor.protocol.messages.scheduler import Accept, Subscribe
-from mesos_actor.simulation.checks.base import ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...features.jobs.cron import CRON_LABEL, SCHEDULED_TIME
+from ...features.jobs.hosting.log import JobLog
+from ...features.jobs.hosting.submission import read_state
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.base import Message
+from ...protocol.messages.jobs import SubmitJob, WriteJob
+from ...protocol.messages.scheduler import Accept, Subscribe
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant, TaskKey
 
 
 class OneSchedulerPerJob(ClusterInvariant):

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 
-from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
-from mesos_actor.protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
-from mesos_actor.protocol.priorities import REVOCABLE_LABEL
-from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resources, total
-from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
-from mesos_actor.simulation.checks.sharing import OffersInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.agent_parts.workload import Executor, TaskRun
+from ...actors.master import Master
+from ...actors.master_parts.tables.offer_table import Outstanding
+from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
+from ...protocol.priorities import REVOCABLE_LABEL
+from ...protocol.resources.bundle import MIB, MILLI, Resources, total
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import AGENT, ClusterInvariant
+from .sharing import OffersInvariant
 
 
 class OnlySpareResourcesAreLent(OffersInvariant):

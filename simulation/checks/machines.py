@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import Address, node_of
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.checks.base import ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...protocol.ids import Address, node_of
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.scheduler import Update
+from ...protocol.task_state import TaskState
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant, TaskKey
 
 NOT_HERE = (TaskState.DROPPED, TaskState.ERROR)
 

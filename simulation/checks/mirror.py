@@ -6,16 +6,16 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
-from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import (
+from ...actors.master import Master
+from ...features.gateway.mirroring.mirror import Mirror
+from ...features.gateway.mirroring.mirrored_state import (
     Holder,
     MirroredAgent,
     MirroredFramework,
     MirroredState,
 )
-from mesos_actor.actors.master import Master
-from mesos_actor.protocol.ids import Term
-from mesos_actor.protocol.messages.watching import Changes
+from ...protocol.ids import Term
+from ...protocol.messages.watching import Changes
 
 
 def copy_of(master: Master) -> MirroredState:

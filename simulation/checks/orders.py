@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.protocol.ids import FrameworkId, OfferId, TaskId
-from mesos_actor.protocol.messages.agents import Registered, RunTasks
-from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
-from mesos_actor.protocol.messages.executors import LaunchTasks
-from mesos_actor.protocol.messages.scheduler import Offers
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.actor import SECOND_US
+from ...actors.master import Master
+from ...features.jobs.batch.scheduler import Batch
+from ...protocol.ids import FrameworkId, OfferId, TaskId
+from ...protocol.messages.agents import Registered, RunTasks
+from ...protocol.messages.containers import ContainerExited, LaunchContainer
+from ...protocol.messages.executors import LaunchTasks
+from ...protocol.messages.scheduler import Offers
+from ...protocol.task_state import TaskState
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import AGENT, ClusterInvariant, TaskKey
 
 LOOK_EVERY_US = 5_000_000
 """Interval between starvation checks."""

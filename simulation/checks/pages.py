@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mesos_actor.actors.master import Master
-from mesos_actor.protocol.ids import id_number
-from mesos_actor.protocol.resources.bundle import MILLI
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.pages import SimPage
-from mesos_actor.simulation.world.world import InvariantViolation
+from ...actors.master import Master
+from ...protocol.ids import id_number
+from ...protocol.resources.bundle import MILLI
+from ..cluster.cluster import SimCluster
+from ..cluster.pages import SimPage
+from ..world.world import InvariantViolation
 
 
 def check_pages(sim: SimCluster, pages: Sequence[SimPage], within_s: int = 60) -> None:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.schedulers.constraints import Operator, Site, site_of
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.scheduler import Offers
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.constraints import Operator, Site, site_of
+from ...features.jobs.service.scheduler import Service
+from ...protocol.ids import AgentId
+from ...protocol.messages.scheduler import Offers
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 
 class CopiesKeepTheirDistance(ClusterInvariant):

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Subscribed, Update
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...protocol.ids import AgentId, FrameworkId, TaskId
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.base import Message
+from ...protocol.messages.scheduler import Subscribed, Update
+from ...protocol.ownership import TRUSTED
+from ...protocol.task_state import TaskState
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 
 class QuarantineNeedsEvidence(ClusterInvariant):

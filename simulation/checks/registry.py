@@ -5,15 +5,15 @@ from __future__ import annotations
 
 import math
 
-from mesos_actor.protocol.ids import OperationId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.raft import Appended, AppendEntries, ChunkTaken, InstallChunk, TakeOver, Vote
-from mesos_actor.protocol.messages.registry import Committed, Leading, Propose
-from mesos_actor.raft.state_machine import decode_proposal
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.world.trace import Event
+from ...protocol.ids import OperationId
+from ...protocol.messages.base import Message
+from ...protocol.messages.raft import Appended, AppendEntries, ChunkTaken, InstallChunk, TakeOver, Vote
+from ...protocol.messages.registry import Committed, Leading, Propose
+from ...raft.state_machine import decode_proposal
+from ..cluster.cluster import SimCluster
+from ..cluster.masters import SimMaster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 _STEPS = ("port_timer", "start", AppendEntries, Appended, InstallChunk, ChunkTaken, Vote, Propose, Committed, Leading)
 

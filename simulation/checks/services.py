@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import START_FIRST
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Kill, Update
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.simulation.checks.base import ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...features.jobs.service.scheduler import Service
+from ...features.jobs.specs.jobs import START_FIRST
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.base import Message
+from ...protocol.messages.scheduler import Kill, Update
+from ...protocol.task_state import TERMINAL, TaskState
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant, TaskKey
 
 
 class NoCopyEndedTooSoon(ClusterInvariant):

@@ -6,29 +6,29 @@ from collections import Counter
 from collections.abc import Collection
 from typing import ClassVar
 
-from mesos_actor.actors.allocator.claims import Claim
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.allocator.run import STARVATION_RUNS
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
-from mesos_actor.actors.sharing.consumption import consumed as in_use
-from mesos_actor.actors.sharing.consumption import consumption
-from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
-from mesos_actor.protocol.ids import address, host_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.scheduler import AcceptGang
-from mesos_actor.protocol.messages.values import Offer
-from mesos_actor.protocol.ownership import PREEMPTION
-from mesos_actor.protocol.priorities import priority_of
-from mesos_actor.protocol.resources.bundle import MILLI, total
-from mesos_actor.protocol.validation.quotas import lineage
-from mesos_actor.simulation.checks.base import AGENT, MANY, ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.allocator.claims import Claim
+from ...actors.allocator.nodes import RoleMember
+from ...actors.allocator.policy import policy_of
+from ...actors.allocator.run import STARVATION_RUNS
+from ...actors.allocator.state import AllocatorState
+from ...actors.master import Master
+from ...actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
+from ...actors.master_parts.tables.offer_table import Outstanding
+from ...actors.sharing.consumption import consumed as in_use
+from ...actors.sharing.consumption import consumption
+from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
+from ...protocol.ids import address, host_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.scheduler import AcceptGang
+from ...protocol.messages.values import Offer
+from ...protocol.ownership import PREEMPTION
+from ...protocol.priorities import priority_of
+from ...protocol.resources.bundle import MILLI, total
+from ...protocol.validation.quotas import lineage
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import AGENT, MANY, ClusterInvariant
 
 
 def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, Counter[str]]:

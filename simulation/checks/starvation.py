@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.allocator.nodes import RoleMember
-from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.allocator.vectors import Vector
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
-from mesos_actor.actors.sharing.repeated_victims import MIN_PROTECTION_US
-from mesos_actor.protocol.ids import FrameworkId, is_sidecar
-from mesos_actor.protocol.ownership import PREEMPTION
-from mesos_actor.protocol.priorities import priority_of
-from mesos_actor.protocol.validation.quotas import lineage
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.actor import SECOND_US
+from ...actors.allocator.nodes import RoleMember
+from ...actors.allocator.policy import policy_of
+from ...actors.allocator.state import AllocatorState
+from ...actors.allocator.vectors import Vector
+from ...actors.master import Master
+from ...actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
+from ...actors.master_parts.tables.offer_table import Outstanding
+from ...actors.sharing.repeated_victims import MIN_PROTECTION_US
+from ...protocol.ids import FrameworkId, is_sidecar
+from ...protocol.ownership import PREEMPTION
+from ...protocol.priorities import priority_of
+from ...protocol.validation.quotas import lineage
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 SLACK_US = 5 * SECOND_US
 """Time for the periodic passes to notice a waiting task."""

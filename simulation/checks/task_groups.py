@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import FrameworkId, TaskId
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.scheduler import Accept, ExecutorLost, Update
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...protocol.ids import FrameworkId, TaskId
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
+from ...protocol.messages.values import Status
+from ...protocol.task_state import TaskState
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 
 class GroupsShareTheirFate(ClusterInvariant):

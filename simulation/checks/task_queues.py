@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.agent_parts.workload import TaskRun
-from mesos_actor.protocol.messages.agents import RunTasks
-from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
-from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.agent_parts.workload import TaskRun
+from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.containers import ContainerExited, LaunchContainer
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import AGENT, ClusterInvariant, TaskKey
 
 
 class QueuedTasksTakeTurns(ClusterInvariant):

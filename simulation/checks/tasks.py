@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.master_parts.tables.entries import TaskEntry
-from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
-from mesos_actor.protocol.messages.agents import RegisterAgent
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ContainerExited, ContainersRecovered, LaunchContainer
-from mesos_actor.protocol.messages.executors import LaunchTasks
-from mesos_actor.protocol.messages.scheduler import Accept, Update
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant, TaskKey
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.master import Master
+from ...actors.master_parts.tables.entries import TaskEntry
+from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
+from ...protocol.messages.agents import RegisterAgent
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import ContainerExited, ContainersRecovered, LaunchContainer
+from ...protocol.messages.executors import LaunchTasks
+from ...protocol.messages.scheduler import Accept, Update
+from ...protocol.messages.values import Status
+from ...protocol.task_state import TERMINAL, TaskState
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import AGENT, ClusterInvariant, TaskKey
 
 
 class NoTaskLost(ClusterInvariant):

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.agent_parts.disk_pressure import DISK
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import DiskShortage, KillContainer, TolerateShortage
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.agent_parts.disk_pressure import DISK
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import DiskShortage, KillContainer, TolerateShortage
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 MAX_REPORTS = 20
 """The reports of one shortage, which come four times a second."""

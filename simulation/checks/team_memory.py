@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.agent_parts.workload import Executor
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import LaunchContainer, UpdateContainer
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.trace import Event
+from ...actors.agent_parts.workload import Executor
+from ...protocol.ids import ContainerId
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import LaunchContainer, UpdateContainer
+from ..cluster.cluster import SimCluster
+from ..world.trace import Event
+from .base import ClusterInvariant
 
 
 class ExecutorsShrinkFirst(ClusterInvariant):

@@ -8,14 +8,14 @@ from fractions import Fraction
 from math import ceil
 from typing import NamedTuple
 
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.master_parts.tables.offer_table import Outstanding
-from mesos_actor.protocol.ids import FrameworkId, Role
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.resources.bundle import MILLI, Resource, Resources, total
-from mesos_actor.protocol.validation.quotas import lineage
-from mesos_actor.simulation.checks.base import ClusterInvariant
-from mesos_actor.simulation.checks.sharing import OffersInvariant, role_consumption
+from ...actors.master import Master
+from ...actors.master_parts.tables.offer_table import Outstanding
+from ...protocol.ids import FrameworkId, Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.resources.bundle import MILLI, Resource, Resources, total
+from ...protocol.validation.quotas import lineage
+from .base import ClusterInvariant
+from .sharing import OffersInvariant, role_consumption
 
 COUNTED = ("cpus", "mem", "disk")
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.user_actors.frames import WireCall
-from mesos_actor.actors.user_actors.incarnation import Incarnation
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.world.world import InvariantViolation
+from ...features.user_actors.frames import WireCall
+from ...features.user_actors.incarnation import Incarnation
+from ..cluster.cluster import SimCluster
+from ..world.world import InvariantViolation
 
 Life = tuple[str, str]
 """An actor's name and the `life` in its task ids."""

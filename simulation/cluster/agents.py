@@ -3,36 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent import Agent
-from mesos_actor.actors.http_agent import HttpAgent
-from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.isolation.checks.port import ChecksPort
-from mesos_actor.isolation.disk.claims import Claim
-from mesos_actor.isolation.disk.fullness import Space
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.ids import AgentId, ContainerId
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.messages.operations import VolumeDirectory
-from mesos_actor.simulation.cluster.executors import SimExecutors
-from mesos_actor.simulation.cluster.http_executor import PROGRAM, HttpExecutor
-from mesos_actor.simulation.cluster.native_executor import PROGRAM as NATIVE_PROGRAM
-from mesos_actor.simulation.cluster.native_executor import NativeExecutor
-from mesos_actor.simulation.world.containers import Fate, Run, Survivors
-from mesos_actor.simulation.world.disk_space import FakeDisk
-from mesos_actor.simulation.world.exec_sessions import FakeExec
-from mesos_actor.simulation.world.faults import ISOLATION
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.http import FakeFiles, FakeHostLoad, FakeHttp, FakeLibprocess
-from mesos_actor.simulation.world.launcher import StoppableContainerizer
-from mesos_actor.simulation.world.probes import FakeProber, Probes, passes_by_default
-from mesos_actor.simulation.world.sandboxes import FakeSandbox
-from mesos_actor.simulation.world.volumes import FakeVolumes
-from mesos_actor.simulation.world.world import World
+from ...actors.agent import Agent
+from ...actors.settings import AgentSettings
+from ...features.history.accountant import Accountant
+from ...features.mesos_api.http_agent import AgentApis
+from ...isolation.checks.port import ChecksPort
+from ...isolation.disk.claims import Claim
+from ...isolation.disk.fullness import Space
+from ...protocol import environment
+from ...protocol.ids import AgentId, ContainerId
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.location import Location
+from ...protocol.messages.operations import VolumeDirectory
+from ..world.containers import Fate, Run, Survivors
+from ..world.disk_space import FakeDisk
+from ..world.exec_sessions import FakeExec
+from ..world.faults import ISOLATION
+from ..world.host import Host
+from ..world.http import FakeFiles, FakeHostLoad, FakeHttp, FakeLibprocess
+from ..world.launcher import StoppableContainerizer
+from ..world.probes import FakeProber, Probes, passes_by_default
+from ..world.sandboxes import FakeSandbox
+from ..world.volumes import FakeVolumes
+from ..world.world import World
+from .executors import SimExecutors
+from .http_executor import PROGRAM, HttpExecutor
+from .native_executor import PROGRAM as NATIVE_PROGRAM
+from .native_executor import NativeExecutor
 
 DISK_BYTES = 100 << 30
 """Disk size of a simulated machine."""
@@ -85,9 +87,8 @@ class SimAgent:
             self.host.add_port("host", FakeHostLoad)
             self.host.add_port("libprocess", lambda: FakeLibprocess(self.http))
             self.host.add_port("files", lambda: FakeFiles(self.survivors))
-            self.host.spawn("agent", lambda: HttpAgent(self._in_this_boot(self.settings), "/work"), durable=True)
-        else:
-            self.host.spawn("agent", lambda: Agent(self._in_this_boot(self.settings)), durable=True)
+        extensions = (Accountant, partial(AgentApis, "/work")) if settings.http_endpoint else (Accountant,)
+        self.host.spawn("agent", lambda: Agent(self._in_this_boot(self.settings), extensions), durable=True)
 
     def _in_this_boot(self, settings: AgentSettings) -> AgentSettings:
         return replace(settings, boot_id=self.survivors.boot_id)
@@ -102,6 +103,11 @@ class SimAgent:
         """Whether the agent is running."""
         process = self.host.process
         return process is not None and "agent" in process.cells and process.cells["agent"].actor is not None
+
+    @property
+    def accountant(self) -> Accountant:
+        """The running agent's part of the history. Raises LookupError like `actor`."""
+        return self.actor.extensions.get(Accountant)
 
     @property
     def actor(self) -> Agent:

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from mesos_actor.actors.actor import Actor, Context, handles
-from mesos_actor.protocol.ids import Address, OperationId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.raft import TransferLeadership
-from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.protocol.validation.hosts import NOT_CORDONED
-from mesos_actor.simulation.cluster.intruder import INTRUDER, Intruder
-from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.cluster.registry_clients import History, RegistryUser, registry_of
-from mesos_actor.simulation.world.world import World
+from ...actors.actor import Actor, Context, handles
+from ...protocol.ids import Address, OperationId
+from ...protocol.messages.base import Message
+from ...protocol.messages.raft import TransferLeadership
+from ...protocol.messages.scheduler import OperationResult, Refused
+from ...protocol.validation.hosts import NOT_CORDONED
+from ..world.world import World
+from .intruder import INTRUDER, Intruder
+from .masters import SimMaster
+from .registry_clients import History, RegistryUser, registry_of
 
 ASK_AGAIN_US = 500_000
 OPERATOR = "operator"

@@ -20,32 +20,33 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.allocator.interface import Allocator
-from mesos_actor.actors.executor import Executor
-from mesos_actor.actors.framework import Framework
-from mesos_actor.actors.master import Master
-from mesos_actor.actors.settings import AgentSettings, MasterSettings
-from mesos_actor.actors.user_actors.api import checked_name
-from mesos_actor.actors.user_actors.supervisor import NamespaceSpec
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
-from mesos_actor.protocol.resources.bundle import Attributes, Resources
-from mesos_actor.raft.node_settings import NodeSettings
-from mesos_actor.runtime.history.port import Retention
-from mesos_actor.simulation.cluster.agents import Runs, SimAgent
-from mesos_actor.simulation.cluster.clients import Clients
-from mesos_actor.simulation.cluster.executors import SimExecutors
-from mesos_actor.simulation.cluster.fault_builder import Faults
-from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.cluster.play import Play
-from mesos_actor.simulation.cluster.registry_clients import History
-from mesos_actor.simulation.cluster.user_actors import SimActors, SimProgram
-from mesos_actor.simulation.cluster.workload import AnyStep
-from mesos_actor.simulation.world.disk import Disk
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.world import NotReached, World
+from ...actors.actor import SECOND_US
+from ...actors.allocator.interface import Allocator
+from ...actors.executor import Executor
+from ...actors.framework import Framework
+from ...actors.master import Master
+from ...actors.settings import AgentSettings, MasterSettings
+from ...features.extensions import MASTER_EXTENSIONS
+from ...features.history.shell.port import Retention
+from ...features.user_actors.api import checked_name
+from ...features.user_actors.supervisor import NamespaceSpec
+from ...protocol.errors import ConfigError
+from ...protocol.ids import ContainerId, FrameworkId, TaskId
+from ...protocol.resources.bundle import Attributes, Resources
+from ...raft.node_settings import NodeSettings
+from ..world.disk import Disk
+from ..world.host import Host
+from ..world.world import NotReached, World
+from .agents import Runs, SimAgent
+from .clients import Clients
+from .executors import SimExecutors
+from .fault_builder import Faults
+from .frameworks import SimFramework
+from .masters import SimMaster
+from .play import Play
+from .registry_clients import History
+from .user_actors import SimActors, SimProgram
+from .workload import AnyStep
 
 F = TypeVar("F", bound=Framework)
 
@@ -87,7 +88,7 @@ class SimCluster:
         """The valid keys, the current one first. They encrypt secrets."""
 
         def make_master() -> Master:
-            made = Master(master_settings, make_allocator, master_settings.history_max_age_ms > 0)
+            made = Master(master_settings, make_allocator, master_settings.history_max_age_ms > 0, MASTER_EXTENSIONS)
             made.cluster_keys = lambda: self.cluster_keys
             return made
 
@@ -338,7 +339,7 @@ class SimCluster:
             known = leader.cluster.agents.get(agent.agent_id)
             if agent.up and not (known is not None and known.connected):
                 found.append(f"{agent.name} is up and not with the master")
-            elif agent.up and agent.actor.accountant.enabled and not agent.actor.accountant.is_settled:
+            elif agent.up and agent.accountant.enabled and not agent.accountant.is_settled:
                 found.append(f"the history of {agent.name} is not confirmed")
         found += [f"{mine.name} is up and not with the master" for mine in self._not_yet_back(leader)]
         for entry in leader.cluster.agents.values():

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
-from mesos_actor.actors.commands.results import JobLocation, JobResult, JobState
-from mesos_actor.actors.commands.runs import JobRun
-from mesos_actor.actors.commands.scheduler import Close, CommandScheduler, Kill, Signal
-from mesos_actor.actors.schedulers.specs import TaskSpec
+from ...features.commands.results import JobLocation, JobResult, JobState
+from ...features.commands.runs import JobRun
+from ...features.commands.scheduler import Close, CommandScheduler, Kill, Signal
+from ...features.jobs.specs.jobs import TaskSpec
 
 JOB = "JOB"
 """The environment variable with the job's id, by which invariants recognize its commands."""

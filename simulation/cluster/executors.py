@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from mesos_actor.actors.executor import Executor, ExecutorActor
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.world import World
+from ...actors.executor import Executor, ExecutorActor
+from ...protocol import environment
+from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.values import Task
+from ..world.host import Host
+from ..world.world import World
 
 
 class SimExecutors:

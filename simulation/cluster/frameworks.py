@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from mesos_actor.actors.framework import Framework
-from mesos_actor.actors.framework_parts.driver import FrameworkActor
-from mesos_actor.protocol.ids import Address, FrameworkId
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.world.world import World
+from ...actors.framework import Framework
+from ...actors.framework_parts.driver import FrameworkActor
+from ...protocol.ids import Address, FrameworkId
+from ...protocol.messages.values import Status
+from ...protocol.task_state import TaskState
+from ..world.world import World
 
 
 class SimFramework:

@@ -6,15 +6,15 @@ import itertools
 import json
 from collections.abc import Callable, Mapping, Sequence
 
-from mesos_actor.actors.actor import Actor
-from mesos_actor.actors.gateway import GatewaySettings, MasterGateway
-from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.protocol.ids import Address, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
-from mesos_actor.protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.simulation.world.world import World
+from ...actors.actor import Actor
+from ...features.mesos_api.conversion.translation import Json
+from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.gateway import HostLoad, MeasureHost
+from ...protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from ...protocol.ports import Outlet
+from ..world.world import World
 
 HERE, CLIENT_IP = "10.0.0.1:5050", "10.0.3.1"
 JSON = {"content-type": "application/json"}

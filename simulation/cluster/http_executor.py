@@ -6,12 +6,12 @@ import base64
 import itertools
 from collections.abc import Callable
 
-from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.protocol import environment
-from mesos_actor.protocol.ids import FrameworkId, TaskId
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.simulation.world.http import Exchange, FakeHttp
-from mesos_actor.simulation.world.schedule import Schedule
+from ...features.mesos_api.conversion.translation import Json
+from ...protocol import environment
+from ...protocol.ids import FrameworkId, TaskId
+from ...protocol.messages.containers import LaunchContainer
+from ..world.http import Exchange, FakeHttp
+from ..world.schedule import Schedule
 
 PROGRAM = "http-executor"
 STEP_US = 100_000

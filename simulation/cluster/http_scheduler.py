@@ -9,9 +9,9 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 
-from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.simulation.cluster.gateways import Exchange, SimGateway
-from mesos_actor.simulation.world.world import World
+from ...features.mesos_api.conversion.translation import Json
+from ..world.world import World
+from .gateways import Exchange, SimGateway
 
 POLL_US = 250_000
 RETRY_US = 5_000_000

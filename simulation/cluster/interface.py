@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
-from mesos_actor.actors.executor import Executor
-from mesos_actor.actors.framework import Framework
-from mesos_actor.actors.master import Master
-from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.simulation.cluster.clients import Clients
-from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.world.world import World
+from ...actors.executor import Executor
+from ...actors.framework import Framework
+from ...actors.master import Master
+from ..world.world import World
+from .agents import SimAgent
+from .clients import Clients
+from .frameworks import SimFramework
+from .masters import SimMaster
 
 
 class Cluster(Protocol):

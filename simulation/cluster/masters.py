@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from mesos_actor.actors.master import Master
-from mesos_actor.isolation.disk.fullness import Space
-from mesos_actor.protocol.ids import Address, local
-from mesos_actor.raft.files import MemoryFiles
-from mesos_actor.raft.log import read_identity
-from mesos_actor.raft.node import RegistryPort
-from mesos_actor.raft.node_settings import NodeSettings
-from mesos_actor.raft.open_directory import Start
-from mesos_actor.raft.replica import Replica
-from mesos_actor.runtime.history.port import HistoryPort, Retention
-from mesos_actor.simulation.cluster.agents import DISK_BYTES, look_at_disk
-from mesos_actor.simulation.cluster.scheduler_processes import SimSchedulerProcesses
-from mesos_actor.simulation.world.disk_space import FakeDisk
-from mesos_actor.simulation.world.history import SimDatabase
-from mesos_actor.simulation.world.world import World
+from ...actors.master import Master
+from ...features.history.shell.port import HistoryPort, Retention
+from ...isolation.disk.fullness import Space
+from ...protocol.ids import Address, local
+from ...raft.files import MemoryFiles
+from ...raft.log import read_identity
+from ...raft.node import RegistryPort
+from ...raft.node_settings import NodeSettings
+from ...raft.open_directory import Start
+from ...raft.replica import Replica
+from ..world.disk_space import FakeDisk
+from ..world.history import SimDatabase
+from ..world.world import World
+from .agents import DISK_BYTES, look_at_disk
+from .scheduler_processes import SimSchedulerProcesses
 
 
 class SimMaster:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import zlib
 
-from mesos_actor.actors.gateway_parts.conversion.translation import Json
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.mesos.codec import read_protobuf, write_protobuf
-from mesos_actor.protocol.messages.http import HttpRequest, PeerGone
-from mesos_actor.simulation.cluster.http_executor import HttpExecutor
-from mesos_actor.simulation.world.http import FakeHttp
+from ...features.mesos_api.conversion.translation import Json
+from ...features.mesos_api.encoding.codec import read_protobuf, write_protobuf
+from ...protocol.ids import Principal
+from ...protocol.messages.http import HttpRequest, PeerGone
+from ..world.http import FakeHttp
+from .http_executor import HttpExecutor
 
 PROGRAM = "native-executor"
 IP = "127.0.0.1"

@@ -5,17 +5,17 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
-from mesos_actor.actors.jobs.runner import make_scheduler
-from mesos_actor.actors.jobs.submission import Submission
-from mesos_actor.protocol.ids import FrameworkId, OperationId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Instruct
-from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
-from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.runtime.cron_schedule import CronSchedule
-from mesos_actor.simulation.cluster.interface import Cluster
-from mesos_actor.simulation.cluster.workload import DrainAgent, FailProbes, RunJob
-from mesos_actor.simulation.world.probes import passes_by_default
+from ...features.jobs.hosting.runner import make_scheduler
+from ...features.jobs.hosting.submission import Submission
+from ...features.jobs.shell.cron_schedule import CronSchedule
+from ...protocol.ids import FrameworkId, OperationId
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import Instruct
+from ...protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
+from ...protocol.messages.scheduler import Teardown
+from ..world.probes import passes_by_default
+from .interface import Cluster
+from .workload import DrainAgent, FailProbes, RunJob
 
 
 class Operations:

@@ -6,11 +6,11 @@ import json
 from typing import Any
 from urllib.parse import urlencode
 
-from mesos_actor.actors.gateway import GatewaySettings, MasterGateway
-from mesos_actor.actors.page.local import PageServer
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.gateways import JSON, Exchange, SimGateway
+from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
+from ...features.page.local import PageServer
+from ...protocol.ownership import LOCAL
+from .cluster import SimCluster
+from .gateways import JSON, Exchange, SimGateway
 
 FILES = {"index.html": b"<!doctype html>"}
 

@@ -7,24 +7,25 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import service_spec
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import OperationId, Role, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, SetRoleWeight
-from mesos_actor.protocol.messages.quotas import UpdateQuotas
-from mesos_actor.protocol.messages.raft import TransferLeadership
-from mesos_actor.simulation.cluster.command_user import CommandUser
-from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.cluster.interface import Cluster
-from mesos_actor.simulation.cluster.intruder import Intruder
-from mesos_actor.simulation.cluster.operations import Operations
-from mesos_actor.simulation.cluster.registry_clients import RegistryUser
-from mesos_actor.simulation.cluster.reserver import Reserver
-from mesos_actor.simulation.cluster.sample_framework import SampleFramework, Worker
-from mesos_actor.simulation.cluster.workload import (
+from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.service.scheduler import Service
+from ...features.jobs.specs.jobs import service_spec
+from ...protocol.errors import ConfigError
+from ...protocol.ids import OperationId, Role, node_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, SetRoleWeight
+from ...protocol.messages.quotas import UpdateQuotas
+from ...protocol.messages.raft import TransferLeadership
+from ..world.schedule import START_US
+from .command_user import CommandUser
+from .frameworks import SimFramework
+from .interface import Cluster
+from .intruder import Intruder
+from .operations import Operations
+from .registry_clients import RegistryUser
+from .reserver import Reserver
+from .sample_framework import SampleFramework, Worker
+from .workload import (
     AddAgent,
     AnyStep,
     DoChores,
@@ -44,7 +45,6 @@ from mesos_actor.simulation.cluster.workload import (
     UseRegistry,
     Weigh,
 )
-from mesos_actor.simulation.world.schedule import START_US
 
 
 class Play:

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.protocol.ids import Address, OperationId, Role
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import SetRoleWeight
-from mesos_actor.protocol.messages.raft import ReadRegistry, RegistryPiece
-from mesos_actor.protocol.messages.registry import WeightRecord
-from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.raft.backup import decode_backup
-from mesos_actor.simulation.linearizability import Call, contradiction
+from ...actors.actor import Actor, Context
+from ...protocol.ids import Address, OperationId, Role
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import SetRoleWeight
+from ...protocol.messages.raft import ReadRegistry, RegistryPiece
+from ...protocol.messages.registry import WeightRecord
+from ...protocol.messages.scheduler import OperationResult, Refused
+from ...raft.backup import decode_backup
+from ..linearizability import Call, contradiction
 
 ROLES = tuple(Role(name) for name in ("red", "green", "blue"))
 INITIAL = 0

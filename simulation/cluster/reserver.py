@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.framework import Framework, command_task
-from mesos_actor.protocol.messages.values import Launch, Offer
-from mesos_actor.protocol.resources import operations
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import ResourceOperation
-from mesos_actor.protocol.validation.mounts import mount_of
+from ...actors.framework import Framework, command_task
+from ...protocol.messages.values import Launch, Offer
+from ...protocol.resources import operations
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.operations import ResourceOperation
+from ...protocol.validation.mounts import mount_of
 
 TASK = Resources.of(cpus=0.1, mem=32)
 PIECE = Resources.of(mem=8, disk=16)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.actors.executor import Executor
-from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
-from mesos_actor.protocol.messages.containers import FileData
-from mesos_actor.protocol.messages.scheduler import Instruction
-from mesos_actor.protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Status, Task
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TERMINAL, TaskState, must_be_killed
+from ...actors.executor import Executor
+from ...actors.framework import Framework, command_task, executor_task
+from ...protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
+from ...protocol.messages.containers import FileData
+from ...protocol.messages.scheduler import Instruction
+from ...protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Status, Task
+from ...protocol.resources.bundle import Resources
+from ...protocol.task_state import TERMINAL, TaskState, must_be_killed
 
 ONE_CPU = Resources.of(cpus=1, mem=64)
 HALF_CPU = Resources.of(cpus=0.5, mem=32)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.jobs.runner import SchedulerRunner
-from mesos_actor.protocol.ids import Address, Principal, address
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.runtime.cron_schedule import CronSchedule
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.world import World
+from ...features.jobs.hosting.runner import SchedulerRunner
+from ...features.jobs.shell.cron_schedule import CronSchedule
+from ...features.user_actors.supervisor import supervisor_of
+from ...protocol.ids import Address, Principal, address
+from ...protocol.messages.base import Message
+from ...protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet
+from ..world.host import Host
+from ..world.world import World
 
 
 class SimSchedulerProcesses:
@@ -50,7 +51,9 @@ class SimSchedulerProcesses:
         name, master = f"schedulers{self._started}-of-{self._master.name}", address(self._outlet.node, "master")
         host = self.running[message.token] = self._world.add_host(name, principal=message.principal)
         host.retired, host.restartable, host.when_down, host.skew_us = True, False, exited, self._master.skew_us
-        host.spawn("runner", lambda: SchedulerRunner(master, message.token, CronSchedule)).start()
+        host.spawn(
+            "runner", lambda: SchedulerRunner(master, message.token, CronSchedule, {"actors": supervisor_of})
+        ).start()
 
     def _kill(self, token: str) -> None:
         host = self.running.pop(token, None)

@@ -9,28 +9,28 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.user_actors.api import Actor, Ref
-from mesos_actor.actors.user_actors.caller import Call
-from mesos_actor.actors.user_actors.client import Client, ClientActor, ClientCallbacks
-from mesos_actor.actors.user_actors.cluster import BaseCluster, ClassTable
-from mesos_actor.actors.user_actors.frames import LaneAddress
-from mesos_actor.actors.user_actors.incarnation import Observer
-from mesos_actor.actors.user_actors.supervisor import WORKER, NamespaceSpec
-from mesos_actor.actors.user_actors.turns import Promise
-from mesos_actor.actors.user_actors.worker import ActorExecutor, Worker
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import Address, Node, Principal, address, local, node_of
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.lane import LaneFrame
-from mesos_actor.protocol.messages.scheduler import Posted
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.runtime.arrays import make_array
-from mesos_actor.simulation.cluster.executors import SimExecutors
-from mesos_actor.simulation.world.guards import unguarded
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.world import NotReached, World
+from ...actors.actor import SECOND_US
+from ...features.user_actors.api import Actor, Ref
+from ...features.user_actors.caller import Call
+from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
+from ...features.user_actors.cluster import BaseCluster, ClassTable
+from ...features.user_actors.frames import LaneAddress
+from ...features.user_actors.incarnation import Observer
+from ...features.user_actors.supervisor import WORKER, NamespaceSpec
+from ...features.user_actors.turns import Promise
+from ...features.user_actors.worker import ActorExecutor, Worker
+from ...protocol.errors import LocalError
+from ...protocol.ids import Address, Node, Principal, address, local, node_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.lane import LaneFrame
+from ...protocol.messages.scheduler import Posted
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender
+from ...runtime.arrays import make_array
+from ..world.guards import unguarded
+from ..world.host import Host
+from ..world.world import NotReached, World
+from .executors import SimExecutors
 
 LANE = "lane"
 ACCEPTS: Mapping[type[Message], Sender] = {LaneFrame: Sender.ANYBODY}

@@ -11,13 +11,13 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.schedulers.dependencies import ENDED, FINISHED, SAME_INDEX
-from mesos_actor.actors.schedulers.specs import BatchSpec, TaskSpec
-from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.jobs import JobKind
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.simulation.cluster.registry_clients import PACE_US, PATIENCE_US
+from ...actors.actor import SECOND_US
+from ...features.jobs.specs.dependencies import ENDED, FINISHED, SAME_INDEX
+from ...features.jobs.specs.jobs import BatchSpec, TaskSpec
+from ...protocol.ids import Role
+from ...protocol.messages.jobs import JobKind
+from ...protocol.messages.quotas import Quota
+from .registry_clients import PACE_US, PATIENCE_US
 
 
 class Step(msgspec.Struct, frozen=True, tag_field="do", tag=lambda name: name.lower(), forbid_unknown_fields=True):

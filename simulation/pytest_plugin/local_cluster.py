@@ -17,10 +17,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Self, TypeVar
 
-from mesos_actor.actors.framework import Framework
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, LocalProcess
-from mesos_actor.runtime.session import Session, running
+from ...actors.framework import Framework
+from ...protocol.errors import ConfigError
+from ...runtime.local_processes import QUICK, ClusterProcesses, LocalProcess
+from ...runtime.session import Session, running
 
 F = TypeVar("F", bound=Framework)
 END_LIMIT_S = 10.0

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from mesos_actor.simulation.cluster.cluster import SimCluster
-    from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
-    from mesos_actor.simulation.recording import Recording
-    from mesos_actor.simulation.runs.replay import Replay
+    from ..cluster.cluster import SimCluster
+    from ..recording import Recording
+    from ..runs.replay import Replay
+    from .local_cluster import LocalCluster
 
 _SIMULATOR = "mesos_actor.simulation.recording"
 """This module is loaded as soon as a test module imports the simulator."""
@@ -67,8 +67,8 @@ _TOLD: pytest.StashKey[BaseException] = pytest.StashKey()
 
 
 def _read(path: Path) -> Replay:
-    from mesos_actor.protocol.errors import InvalidInput
-    from mesos_actor.simulation.runs.replay import read_replay
+    from ...protocol.errors import InvalidInput
+    from ..runs.replay import read_replay
 
     try:
         found = read_replay(path)
@@ -141,7 +141,7 @@ def _story(item: pytest.Item, error: BaseException) -> list[tuple[str, str]]:
     if item.stash.get(_TOLD, None) is error:
         return []
     item.stash[_TOLD] = error
-    from mesos_actor.simulation.pytest_plugin.reporting import Failure
+    from .reporting import Failure
 
     failure = Failure(item, recording, error)
     sections = _attempt("simulation", lambda: failure.text(_option(item.config, "--sim-trace")))
@@ -165,7 +165,7 @@ def _look_for_mistakes(item: pytest.Item) -> None:
     recording = item.stash.get(_RECORDING, None)
     for made in recording.sims if recording is not None else ():
         if names := made.faults.never_came():
-            from mesos_actor.protocol.errors import ConfigError
+            from ...protocol.errors import ConfigError
 
             there = ", ".join(sorted(made.world.hosts))
             raise ConfigError(f"faults for hosts that never were: {', '.join(names)}; there were {there}")
@@ -175,7 +175,7 @@ def _look_for_mistakes(item: pytest.Item) -> None:
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
     if _SIMULATOR not in sys.modules and "sim" not in getattr(item, "fixturenames", ()):
         return (yield)
-    from mesos_actor.simulation import recording
+    from .. import recording
 
     replay = item.config.stash.get(_REPLAY, None)
     seed = replay.seed if replay is not None else _option(item.config, "--sim-seed")
@@ -196,8 +196,8 @@ def sim(request: pytest.FixtureRequest) -> SimCluster:
     `@pytest.mark.sim(agents=5, masters=1, …)` gives other arguments to `mesos_actor.testing.cluster`;
     `chances=Chances(…)` lets the seed draw faults as well.
     """
-    from mesos_actor.simulation import recording
-    from mesos_actor.simulation.pytest_plugin.reporting import make_sim
+    from .. import recording
+    from .reporting import make_sim
 
     current = recording.current
     assert current is not None
@@ -210,7 +210,7 @@ def sim(request: pytest.FixtureRequest) -> SimCluster:
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalCluster]:
     """A real cluster for one test: one master and two agents as processes on this host, or with `--cluster-masters` the
     one that is named. `spawn`, `until` and `run` work as in `sim`, in real time."""
-    from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
+    from .local_cluster import LocalCluster
 
     masters = _option(request.config, "--cluster-masters")
     with LocalCluster(tmp_path, masters=masters) as local:

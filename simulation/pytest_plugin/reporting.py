@@ -11,17 +11,17 @@ from typing import Any
 import msgspec
 import pytest
 
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.simulation.build import cluster
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.recording import Recording
-from mesos_actor.simulation.runs import diagram
-from mesos_actor.simulation.runs.failure_report import Told, concerning, tell
-from mesos_actor.simulation.runs.replay import DIRECTORY, Replay
-from mesos_actor.simulation.runs.shrink import minimize
-from mesos_actor.simulation.runs.trial import Broken, broken_by, met
-from mesos_actor.simulation.world.faults import AnyFault
-from mesos_actor.simulation.world.plan import Plan, SeededPlan
+from ...protocol.errors import StorageError
+from ..build import cluster
+from ..cluster.cluster import SimCluster
+from ..recording import Recording
+from ..runs import diagram
+from ..runs.failure_report import Told, concerning, tell
+from ..runs.replay import DIRECTORY, Replay
+from ..runs.shrink import minimize
+from ..runs.trial import Broken, broken_by, met
+from ..world.faults import AnyFault
+from ..world.plan import Plan, SeededPlan
 
 STEPS = "by the steps of the state machine that hypothesis tells: they are a test when pasted into one"
 MAX_TRACE_LINES = 20_000

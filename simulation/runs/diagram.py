@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from html import escape
 
-from mesos_actor.simulation.runs.failure_report import Told
-from mesos_actor.simulation.world.schedule import START_US
+from ..world.schedule import START_US
+from .failure_report import Told
 
 MAX_ARROWS = 150
 """Only this many of the latest arrows are drawn, to keep the diagram readable."""

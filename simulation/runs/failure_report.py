@@ -9,13 +9,13 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.protocol.ids import Address, node_of
-from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.world.faults import COUNTED, AnyFault
-from mesos_actor.simulation.world.schedule import START_US
-from mesos_actor.simulation.world.trace import HUMBLE, Event
-from mesos_actor.simulation.world.world import World
+from ...protocol.ids import Address, node_of
+from ...protocol.messages.scheduler import Update
+from ...protocol.task_state import TaskState
+from ..world.faults import COUNTED, AnyFault
+from ..world.schedule import START_US
+from ..world.trace import HUMBLE, Event
+from ..world.world import World
 
 MAX_LINES = 60
 """Maximum events shown about the subject: the latest ones, preceded by significant earlier ones."""

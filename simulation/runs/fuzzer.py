@@ -14,11 +14,11 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.protocol.errors import InternalError
-from mesos_actor.simulation.runs.failure_report import first_difference, tell
-from mesos_actor.simulation.runs.replay import DIRECTORY, Replay
-from mesos_actor.simulation.runs.shrink import MAX_RUNS, Shrinker
-from mesos_actor.simulation.runs.trial import Broken, Trial, TrialRun, draw_trial, play
+from ...protocol.errors import InternalError
+from .failure_report import first_difference, tell
+from .replay import DIRECTORY, Replay
+from .shrink import MAX_RUNS, Shrinker
+from .trial import Broken, Trial, TrialRun, draw_trial, play
 
 CHUNK = 8
 """Seeds that one process is given at a time."""

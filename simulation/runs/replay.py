@@ -8,9 +8,10 @@ from pathlib import Path
 import msgspec
 
 from mesos_actor._version import __version__
-from mesos_actor.protocol.errors import InvalidInput, StorageError
-from mesos_actor.simulation.runs.trial import Broken, Trial
-from mesos_actor.simulation.world.faults import AnyFault
+
+from ...protocol.errors import InvalidInput, StorageError
+from ..world.faults import AnyFault
+from .trial import Broken, Trial
 
 FORMAT = 1
 DIRECTORY = ".sim-failures"

@@ -11,9 +11,9 @@ import random
 from collections.abc import Callable
 from typing import NamedTuple
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.simulation.cluster.workload import AnyStep, Submit, Transfer
-from mesos_actor.simulation.world.faults import Clock, Crash, Stall, Timed
+from ...actors.actor import SECOND_US
+from ..cluster.workload import AnyStep, Submit, Transfer
+from ..world.faults import Clock, Crash, Stall, Timed
 
 STORM = 14
 """Number of leader changes, and of stalls, in `storm`."""

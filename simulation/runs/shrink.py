@@ -16,10 +16,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from mesos_actor.protocol.ids import Address, node_of
-from mesos_actor.simulation.cluster.workload import AnyStep, Submit
-from mesos_actor.simulation.runs.trial import Broken, Shape, Trial, TrialRun, play
-from mesos_actor.simulation.world.faults import (
+from ...protocol.ids import Address, node_of
+from ..cluster.workload import AnyStep, Submit
+from ..world.faults import (
     COUNTED,
     AnyFault,
     Break,
@@ -37,7 +36,8 @@ from mesos_actor.simulation.world.faults import (
     hosts_of,
     key_of,
 )
-from mesos_actor.simulation.world.schedule import START_US
+from ..world.schedule import START_US
+from .trial import Broken, Shape, Trial, TrialRun, play
 
 T = TypeVar("T")
 MAX_RUNS = 600

@@ -12,12 +12,12 @@ from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.simulation import recording
-from mesos_actor.simulation.build import cluster
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.cluster.workload import (
+from ...actors.actor import SECOND_US
+from .. import recording
+from ..build import cluster
+from ..cluster.cluster import SimCluster
+from ..cluster.frameworks import SimFramework
+from ..cluster.workload import (
     AddAgent,
     AnyStep,
     DoChores,
@@ -27,8 +27,7 @@ from mesos_actor.simulation.cluster.workload import (
     Transfer,
     Weigh,
 )
-from mesos_actor.simulation.runs.trial import CALM_BOUND_S
-from mesos_actor.simulation.world.faults import (
+from ..world.faults import (
     COUNTED,
     LAUNCH_FATES,
     AnyFault,
@@ -53,7 +52,8 @@ from mesos_actor.simulation.world.faults import (
     Stuck,
     key_of,
 )
-from mesos_actor.simulation.world.plan import Plan
+from ..world.plan import Plan
+from .trial import CALM_BOUND_S
 
 MS = 1_000
 SIM_SETTINGS = settings(

@@ -11,12 +11,12 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.raft.node_settings import NodeSettings
-from mesos_actor.simulation.build import cluster
-from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.workload import (
+from ...actors.actor import SECOND_US
+from ...protocol.errors import InvalidInput
+from ...raft.node_settings import NodeSettings
+from ..build import cluster
+from ..cluster.cluster import SimCluster
+from ..cluster.workload import (
     AnyStep,
     DoChores,
     Intrude,
@@ -32,8 +32,7 @@ from mesos_actor.simulation.cluster.workload import (
     framework_begins,
     framework_names,
 )
-from mesos_actor.simulation.runs.scenarios import SITUATIONS, Scene
-from mesos_actor.simulation.world.faults import (
+from ..world.faults import (
     AnyFault,
     BitRot,
     Break,
@@ -49,10 +48,11 @@ from mesos_actor.simulation.world.faults import (
     Stuck,
     Timed,
 )
-from mesos_actor.simulation.world.kernel import ActorFailed, WorldSettings
-from mesos_actor.simulation.world.network import NetworkSettings
-from mesos_actor.simulation.world.plan import Chances, Plan, SeededPlan
-from mesos_actor.simulation.world.world import InvariantViolation, NotReached
+from ..world.kernel import ActorFailed, WorldSettings
+from ..world.network import NetworkSettings
+from ..world.plan import Chances, Plan, SeededPlan
+from ..world.world import InvariantViolation, NotReached
+from .scenarios import SITUATIONS, Scene
 
 INTRUDED = 0.15
 """Probability that a random run has a hostile client."""

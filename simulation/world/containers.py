@@ -12,11 +12,11 @@ from typing import Any, Protocol
 
 import msgspec
 
-from mesos_actor.isolation.pipeline.answers import NOT_KNOWN, recovered_of
-from mesos_actor.isolation.pipeline.exit_reports import ExitReporter
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
+from ...isolation.pipeline.answers import NOT_KNOWN, recovered_of
+from ...isolation.pipeline.exit_reports import ExitReporter
+from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     ContainersRecovered,
@@ -32,8 +32,8 @@ from mesos_actor.protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.validation.network import published_error
+from ...protocol.ports import Outlet
+from ...protocol.validation.network import published_error
 
 SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 
-from mesos_actor.protocol.messages.base import Record
-from mesos_actor.runtime.actor_system import Write
-from mesos_actor.runtime.store import decode_rows, encode_writes
+from ...protocol.messages.base import Record
+from ...runtime.actor_system import Write
+from ...runtime.store import decode_rows, encode_writes
 
 Rows = dict[tuple[str, str], bytes]
 Batch = dict[tuple[str, str], bytes | None]

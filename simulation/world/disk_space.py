@@ -6,11 +6,11 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.disk.claims import Claim, shortage
-from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
-from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
+from ...isolation.disk.claims import Claim, shortage
+from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
+from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import (
     DiskSpace,
     LookAtDisk,
     MeasureSandboxes,
@@ -18,8 +18,8 @@ from mesos_actor.protocol.messages.containers import (
     SandboxSizes,
     TolerateShortage,
 )
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.ports import Outlet
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet
 
 LOW_BYTES = 1 << 30
 _LOOK_US = int(FULL_LOOK_S * 1_000_000)

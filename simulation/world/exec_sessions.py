@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.exec_sessions import (
+from ...protocol.ids import ContainerId
+from ...protocol.messages.base import Message
+from ...protocol.messages.exec_sessions import (
     CloseExec,
     ControlExec,
     EndAttachment,
@@ -22,7 +22,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
     SpawnExec,
     WriteExec,
 )
-from mesos_actor.simulation.world.http import AnsweringPort
+from .http import AnsweringPort
 
 
 class FakeSession(msgspec.Struct):

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import random
 
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.simulation.world.machine import Machine
-from mesos_actor.simulation.world.plan import FAILED
-from mesos_actor.simulation.world.process import Process, ProcessOver
+from ...protocol.errors import StorageError
+from .machine import Machine
+from .plan import FAILED
+from .process import Process, ProcessOver
 
 
 class SimFiles:

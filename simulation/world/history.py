@@ -8,8 +8,8 @@ import weakref
 from collections.abc import Callable
 from typing import TypeVar
 
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.simulation.world.host import Host
+from ...protocol.ports import Outlet
+from .host import Host
 
 T = TypeVar("T")
 

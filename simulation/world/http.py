@@ -10,20 +10,20 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import Address, Principal, local
-from mesos_actor.protocol.messages.agent_api import (
+from ...protocol.ids import Address, Principal, local
+from ...protocol.messages.agent_api import (
     AbortResponse,
     AwaitDrain,
     HttpDrained,
     InspectPath,
     PathContents,
 )
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
-from mesos_actor.protocol.messages.http import ClosePeer, HttpChunks, HttpGone, HttpRequest, HttpResponse, PeerMessage
-from mesos_actor.protocol.messages.listings import DirectoryEntry
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.simulation.world.containers import Survivors
+from ...protocol.messages.base import Message
+from ...protocol.messages.gateway import HostLoad, MeasureHost
+from ...protocol.messages.http import ClosePeer, HttpChunks, HttpGone, HttpRequest, HttpResponse, PeerMessage
+from ...protocol.messages.listings import DirectoryEntry
+from ...protocol.ports import Outlet
+from .containers import Survivors
 
 AGENT = local("agent")
 

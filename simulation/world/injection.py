@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from mesos_actor.protocol.errors import StorageError
-from mesos_actor.simulation.world.faults import (
+from ...protocol.errors import StorageError
+from .faults import (
     BitRot,
     Break,
     Clock,
@@ -21,9 +21,9 @@ from mesos_actor.simulation.world.faults import (
     Timed,
     hosts_of,
 )
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.kernel import Kernel
-from mesos_actor.simulation.world.schedule import START_US
+from .host import Host
+from .kernel import Kernel
+from .schedule import START_US
 
 SNAPSHOT = "snapshot-"
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from mesos_actor.isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
-from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import LaunchContainer, ReportCondition
-from mesos_actor.simulation.world.containers import FakeContainerizer
+from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
+from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import LaunchContainer, ReportCondition
+from .containers import FakeContainerizer
 
 
 class StoppableContainerizer(FakeContainerizer):

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
-from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.raft.files import MemoryFiles
-from mesos_actor.simulation.world.disk import Disk
-from mesos_actor.simulation.world.faults import DISK, Fate
-from mesos_actor.simulation.world.kernel import Kernel
-from mesos_actor.simulation.world.plan import FAILED, NORMAL
+from ...protocol.errors import MesosActorError
+from ...protocol.ids import Principal
+from ...raft.files import MemoryFiles
+from .disk import Disk
+from .faults import DISK, Fate
+from .kernel import Kernel
+from .plan import FAILED, NORMAL
 
 
 class Machine(ABC):

@@ -25,16 +25,16 @@ from functools import partial
 
 import msgspec
 
-from mesos_actor.protocol.errors import LocalError, PeerError
-from mesos_actor.protocol.ids import Address, Node, Principal, address
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.simulation.world.faults import Fate
-from mesos_actor.simulation.world.plan import NORMAL, Plan
-from mesos_actor.simulation.world.schedule import Schedule
-from mesos_actor.transport.codec import Batch, read_frame
-from mesos_actor.transport.link import FrameVerdict, Incoming, Outgoing
-from mesos_actor.transport.settings import LISTENER_INTERVALS
-from mesos_actor.transport.transport import Deliver, LinkLost
+from ...protocol.errors import LocalError, PeerError
+from ...protocol.ids import Address, Node, Principal, address
+from ...protocol.messages.base import Message
+from ...transport.codec import Batch, read_frame
+from ...transport.link import FrameVerdict, Incoming, Outgoing
+from ...transport.settings import LISTENER_INTERVALS
+from ...transport.transport import Deliver, LinkLost
+from .faults import Fate
+from .plan import NORMAL, Plan
+from .schedule import Schedule
 
 _FOREVER_US = 1 << 62
 _DIALABLE = re.compile(r"tcp://[^/\s]+:[0-9]{1,5}")

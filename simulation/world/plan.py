@@ -28,8 +28,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from mesos_actor.protocol.errors import ConfigError, InvalidInput
-from mesos_actor.simulation.world.faults import (
+from ...protocol.errors import ConfigError, InvalidInput
+from .faults import (
     COUNTED,
     DISK,
     FAILS,

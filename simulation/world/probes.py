@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from mesos_actor.isolation.checks.port import Probe
-from mesos_actor.protocol.messages.check_values import HTTP, HTTPS
-from mesos_actor.protocol.messages.checks import StartCheck
+from ...isolation.checks.port import Probe
+from ...protocol.messages.check_values import HTTP, HTTPS
+from ...protocol.messages.checks import StartCheck
 
 Probes = Callable[[StartCheck], bool | None]
 """Decides whether a probe passes now. None: the task does not answer."""

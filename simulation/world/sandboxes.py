@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from mesos_actor.isolation.disk.fullness import Space
-from mesos_actor.protocol.ids import Address, ContainerId, Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
-from mesos_actor.protocol.messages.listings import DirectoryEntry, FileList, ListFiles
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.ports import Outlet
-from mesos_actor.protocol.sandbox_age import EndedSandbox, fair_removals
-from mesos_actor.simulation.world.containers import Survivors
+from ...isolation.disk.fullness import Space
+from ...protocol.ids import Address, ContainerId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
+from ...protocol.messages.listings import DirectoryEntry, FileList, ListFiles
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet
+from ...protocol.sandbox_age import EndedSandbox, fair_removals
+from .containers import Survivors
 
 MAX_READ_BYTES = 256 << 10
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.simulation.world.schedule import START_US, Schedule
+from ...protocol.messages.base import Message
+from .schedule import START_US, Schedule
 
 TRACE_EVENTS = 100_000
 """The newest events that are kept; the digest covers all."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
-from mesos_actor.simulation.world.http import AnsweringPort
+from ...protocol.messages.base import Message
+from ...protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
+from .http import AnsweringPort
 
 
 class FakeVolumes(AnsweringPort):

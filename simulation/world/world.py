@@ -15,17 +15,17 @@ from collections.abc import Callable, Iterable
 from heapq import heappop
 from typing import Any
 
-from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import Principal
-from mesos_actor.protocol.messages.base import Message
-from mesos_actor.simulation.world.faults import TIMED, AnyFault
-from mesos_actor.simulation.world.guards import guarded
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.injection import FaultInjector
-from mesos_actor.simulation.world.kernel import Kernel, WorldSettings
-from mesos_actor.simulation.world.plan import RESERVED, Plan
-from mesos_actor.simulation.world.schedule import START_US
-from mesos_actor.simulation.world.trace import Event
+from ...protocol.errors import ConfigError
+from ...protocol.ids import Principal
+from ...protocol.messages.base import Message
+from .faults import TIMED, AnyFault
+from .guards import guarded
+from .host import Host
+from .injection import FaultInjector
+from .kernel import Kernel, WorldSettings
+from .plan import RESERVED, Plan
+from .schedule import START_US
+from .trace import Event
 
 MAX_STEPS_AT_ONCE = 1_000_000
 """Maximum steps without virtual time advancing. More indicates a bug in the simulated code; raise instead of

@@ -16,6 +16,7 @@ from mesos_actor.actors.actor import CancelTimer, Context, Log, Persist, Send, S
 from mesos_actor.actors.allocator.interface import Allocation, Refusal
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -203,7 +204,7 @@ class World:
         self.start()
 
     def make_master(self) -> Master:
-        return Master(self.settings, self._make_allocator)
+        return Master(self.settings, self._make_allocator, extensions=MASTER_EXTENSIONS)
 
     def start(self, ahead_us: int = 0) -> None:
         """Master and registry begin (again) with what was kept, as after a kill -9. `ahead_us`: how far their clock is

@@ -14,7 +14,7 @@ from mesos_actor.protocol.messages.reload import ApplySettings
 from mesos_actor.simulation.checks.pages import check_pages
 from mesos_actor.simulation.cluster.pages import SimPage, page_server
 from mesos_actor.testing import cluster
-from tests.actors.job_cluster import outcome, submit
+from tests.features.jobs.job_cluster import outcome, submit
 
 OLD, NEW = 777_773, 888
 

@@ -14,9 +14,9 @@ from hypothesis import given, settings
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
 from mesos_actor.actors.master_parts import portions as master_portions
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -61,8 +61,8 @@ from mesos_actor.protocol.messages.values import (
 )
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState
-from tests.actors.gateway_world import follow
 from tests.actors.master_world import FOUR, ONE, World
+from tests.features.gateway.gateway_world import follow
 from tests.strategies import messages
 
 QUICK = MasterSettings(

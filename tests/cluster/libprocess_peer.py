@@ -9,7 +9,7 @@ import sys
 from http.client import HTTPConnection
 from typing import IO, Any
 
-from mesos_actor.protocol.mesos.codec import read_protobuf, write_protobuf
+from mesos_actor.features.mesos_api.encoding.codec import read_protobuf, write_protobuf
 
 EXIT_STATUS = 7
 

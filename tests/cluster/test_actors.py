@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 import mesos_actor
-from tests.actors.user_actors.samples import Ledger, Point
 from tests.cluster.real_cluster import LIMIT_S, Cluster
+from tests.features.user_actors.samples import Ledger, Point
 
 ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "examples" / "actors"

@@ -22,9 +22,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.agent_api.executor_api import NOT_IDENTIFIED
-from mesos_actor.apps.gateway.credentials import create_secret
-from mesos_actor.protocol.mesos.codec import records
+from mesos_actor.features.gateway.shell.credentials import create_secret
+from mesos_actor.features.mesos_api.agent.executor_api import NOT_IDENTIFIED
+from mesos_actor.features.mesos_api.encoding.codec import records
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 
 JSON = {"Content-Type": "application/json"}

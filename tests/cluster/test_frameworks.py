@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.apps.callables.executor import ClusterExecutor, RemoteTraceback, WorkerLost
+from mesos_actor.features.calls.shell.executor import ClusterExecutor, RemoteTraceback, WorkerLost
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources

@@ -42,8 +42,8 @@ def test_a_cron_run_outlives_its_client_and_the_leader(three: Masters, tmp_path:
     assert "(leap)" in three.ok("why", "--timeout", "60", "leap")
     assert three.ok("cron", "trigger", "--timeout", "60", "leap") == "leap: run 1 triggered\n"
     batch = three.until_task("t.0", "RUNNING")["framework_id"]
-    leader, schedulers = three.until_leader(), three.pids_with("apps.schedulers.process")
-    until(lambda: "1000" in map(oom_score_adj, three.pids_with("apps.schedulers.process")), "the OOM score is raised")
+    leader, schedulers = three.until_leader(), three.pids_with("apps.daemon.schedulers")
+    until(lambda: "1000" in map(oom_score_adj, three.pids_with("apps.daemon.schedulers")), "the OOM score is raised")
 
     three.kill(leader)
     (tmp_path / "go").touch()

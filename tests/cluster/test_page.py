@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.gateway.credentials import create_secret
+from mesos_actor.features.gateway.shell.credentials import create_secret
 from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, until
 
 MARKUP = "<img src=x onerror=alert(1)>"

@@ -136,7 +136,7 @@ def test_a_corrected_service_runs_at_once(shared: Cluster, broken: dict[str, Any
 def test_the_cluster_restarts_a_killed_scheduler(shared: Cluster) -> None:
     framework_id = shared.ok("service", "apply", spec(shared, "orphan", instances=1)).strip()
     (copy,) = until_running(shared, framework_id, 1)["copies"]
-    (scheduler,) = shared.pids_with("apps.schedulers.process service")
+    (scheduler,) = shared.pids_with("apps.daemon.schedulers service")
     os.kill(scheduler, signal.SIGKILL)
 
     shared.ok("service", "scale", "orphan", "2")

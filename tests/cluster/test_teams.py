@@ -16,13 +16,13 @@ from pathlib import Path
 import pytest
 
 import mesos_actor
-from mesos_actor.apps.gateway.credentials import create_secret
+from mesos_actor.features.gateway.shell.credentials import create_secret
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
 from mesos_actor.runtime.client import new_id, order
 from mesos_actor.transport.security import create_client_key, user_key
-from tests.apps.gateway.test_tls import make_certificate
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
+from tests.features.gateway.shell.test_tls import make_certificate
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "teams.md").read_text()
 SECRET = f"s{secrets.token_hex(4)}"

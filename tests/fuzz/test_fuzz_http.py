@@ -13,15 +13,16 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from mesos_actor.actors.gateway import GatewaySettings, MasterGateway
-from mesos_actor.actors.gateway_parts.answers import JSON, PROTOBUF, WRITERS
+from mesos_actor.features.gateway.answers import JSON
+from mesos_actor.features.mesos_api.encoding.media_types import PROTOBUF, WRITERS
+from mesos_actor.features.mesos_api.encoding.schema import Enum, message
+from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
 from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.mesos.schema import Enum, message
 from mesos_actor.simulation.checks.mirror import differences
 from mesos_actor.simulation.cluster.gateways import CLIENT_IP
 from mesos_actor.simulation.cluster.http_scheduler import task_info
-from tests.actors.gateway_parts.mesos_client import Client
-from tests.protocol.mesos.test_round_trips import messages
+from tests.features.mesos_api.encoding.test_round_trips import messages
+from tests.features.mesos_api.mesos_client import Client
 
 EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "3"))
 fuzzing = settings(

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.actors.agent_parts.launches import CONTAINER_NAME_BYTES, run_id
-from mesos_actor.actors.schedulers.batch_state import BatchState
-from mesos_actor.actors.schedulers.service_state import ServiceState
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
 from mesos_actor.apps.cli.submission.one_command import _of_image, _program
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.protocol import ids
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, MasterId, OfferId, Role

@@ -43,9 +43,9 @@ from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
 from mesos_actor.actors.master_parts.tables.unreachable_tasks import UnreachableTasks
-from mesos_actor.actors.schedulers import batch_order
-from mesos_actor.actors.schedulers.batch_state import BatchState
-from mesos_actor.actors.schedulers.service_state import ServiceState
+from mesos_actor.features.jobs.batch import order as batch_order
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.isolation.pipeline.exit_reports import ExitReporter
 from mesos_actor.protocol.errors import DiskFull
 from mesos_actor.protocol.ids import ContainerId

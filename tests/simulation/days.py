@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.framework import command_task, executor_task
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.protocol.ids import Address, Role, Term
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.values import FrameworkInfo

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.protocol.messages.scheduler import Kill
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import Run, cluster

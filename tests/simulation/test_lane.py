@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.lane.frames import PIECE_BYTES, JournalReader
-from mesos_actor.actors.lane.receiver import Receiver
-from mesos_actor.actors.lane.sender import Sender
-from mesos_actor.apps.callables import leases as leases_module
-from mesos_actor.apps.callables.framework import UNREACHABLE_WAIT_S, Closing
-from mesos_actor.apps.callables.leases import LEASE, Leases
-from mesos_actor.apps.callables.loans import Returned
-from mesos_actor.apps.callables.wire import ENDED
+from mesos_actor.features.calls.lane.frames import PIECE_BYTES, JournalReader
+from mesos_actor.features.calls.lane.receiver import Receiver
+from mesos_actor.features.calls.lane.sender import Sender
+from mesos_actor.features.calls.shell import leases as leases_module
+from mesos_actor.features.calls.shell.framework import UNREACHABLE_WAIT_S, Closing
+from mesos_actor.features.calls.shell.leases import LEASE, Leases
+from mesos_actor.features.calls.shell.loans import Returned
+from mesos_actor.features.calls.shell.wire import ENDED
 from mesos_actor.testing import Chances, SeededPlan
 from tests.simulation.lane_world import LaneWorld, SimWorker, wake
 

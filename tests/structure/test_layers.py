@@ -6,6 +6,7 @@ import ast
 import functools
 import subprocess
 import sys
+from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
@@ -19,13 +20,14 @@ MAY_IMPORT = {
     "runtime": ("protocol", "actors", "transport"),
     "isolation": ("protocol", "transport", "runtime"),
     "raft": ("protocol", "transport", "runtime"),
-    "simulation": ("protocol", "actors", "transport", "runtime", "isolation", "raft"),
-    "apps": ("protocol", "actors", "transport", "runtime", "isolation", "raft", "simulation"),
+    "features": ("protocol", "actors", "transport", "runtime", "isolation", "raft"),
+    "simulation": ("protocol", "actors", "transport", "runtime", "isolation", "raft", "features"),
+    "apps": ("protocol", "actors", "transport", "runtime", "isolation", "raft", "features", "simulation"),
 }
-"""The source folders, lowest first, each with those that it may import: none that stands below it in this table."""
+"""The source folders, lowest first, each with those that it may import. The kernel is all before `features`."""
 
-PURE_FOLDERS = ("protocol", "actors")
-"""They touch no clock, no randomness of their own, no file, socket or thread."""
+FEATURES = ("gateway", "jobs", "history", "page", "mesos_api", "calls", "user_actors", "commands", "dns")
+"""The features, lowest first. Each may import those before it."""
 
 PURE_STANDARD_LIBRARY = {
     "__future__",
@@ -68,19 +70,34 @@ def _shown(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
+def _pure_modules() -> list[Path]:
+    """They touch no clock, no randomness of their own, no file, socket or thread."""
+    return [path for path in _modules("protocol", "actors", "features") if "shell" not in path.relative_to(ROOT).parts]
+
+
+def _name(path: Path) -> str:
+    return "mesos_actor." + _shown(path).removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+
+
+@functools.cache
+def _import_nodes(path: Path) -> list[ast.Import | ast.ImportFrom]:
+    return [node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Import | ast.ImportFrom)]
+
+
 @functools.cache
 def _imports(path: Path) -> list[tuple[str, int]]:
-    """Names of all imported modules with their lines, those for type checkers alone too."""
+    """Absolute names of all imported modules with their lines, those for type checkers alone too."""
     found = []
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in _import_nodes(path):
         if isinstance(node, ast.Import):
             found += [(alias.name, node.lineno) for alias in node.names]
-        elif isinstance(node, ast.ImportFrom) and node.module is not None:
-            inside = [f"{node.module}.{alias.name}" for alias in node.names]
-            modules = [name for name in inside if _is_module(name)]
-            found += [(name, node.lineno) for name in modules]
-            if len(modules) < len(inside):
-                found.append((node.module, node.lineno))
+            continue
+        module = resolve_name("." * node.level + (node.module or ""), _name(path.parent))
+        inside = [f"{module}.{alias.name}" for alias in node.names]
+        modules = [name for name in inside if _is_module(name)]
+        found += [(name, node.lineno) for name in modules]
+        if len(modules) < len(inside):
+            found.append((module, node.lineno))
     return found
 
 
@@ -102,11 +119,35 @@ def test_a_folder_imports_only_what_stands_above_it(folder: str) -> None:
     assert bad == []
 
 
+@pytest.mark.parametrize("feature", FEATURES)
+def test_a_feature_imports_only_the_features_before_it(feature: str) -> None:
+    later = tuple(f"mesos_actor.features.{name}." for name in FEATURES[FEATURES.index(feature) + 1 :])
+    found = [(_shown(path), line, name) for path in _modules(f"features/{feature}") for name, line in _imports(path)]
+
+    assert found and [one for one in found if f"{one[2]}.".startswith(later)] == []
+
+
+def test_every_feature_is_listed() -> None:
+    assert {path.parent.name for path in (ROOT / "features").glob("*/__init__.py")} == set(FEATURES)
+
+
+def test_imports_inside_the_product_are_relative() -> None:
+    """An absolute one goes through a link in mesos_actor/, where an editor finds a second copy of every file."""
+    absolute = [
+        f"{_shown(path)}:{node.lineno}"
+        for path in _modules(*MAY_IMPORT)
+        for node in _import_nodes(path)
+        for name in ([alias.name for alias in node.names] if isinstance(node, ast.Import) else [node.module or ""])
+        if not getattr(node, "level", 0) and name.removeprefix("mesos_actor.").partition(".")[0] in MAY_IMPORT
+    ]
+
+    assert absolute == []
+
+
 def test_no_modules_import_each_other() -> None:
     graph = {}
     for path in _modules(*MAY_IMPORT):
-        name = "mesos_actor." + _shown(path).removesuffix(".py").removesuffix("/__init__").replace("/", ".")
-        graph[name] = {imported for imported, _ in _imports(path)} - {name}
+        graph[_name(path)] = {imported for imported, _ in _imports(path)} - {_name(path)}
     left = set(graph)
     while free := {name for name in left if not graph[name] & left}:
         left -= free
@@ -118,10 +159,14 @@ def test_no_modules_import_each_other() -> None:
 
 
 def test_pure_modules_import_nothing_that_touches_the_world() -> None:
-    allowed = {*PURE_STANDARD_LIBRARY, "mesos_actor", "msgspec", "re2", "nacl.secret", "nacl.exceptions"}
-    found = [(_shown(path), line, name) for path in _modules(*PURE_FOLDERS) for name, line in _imports(path)]
+    allowed = {*PURE_STANDARD_LIBRARY, "mesos_actor._version", "msgspec", "re2", "nacl.secret", "nacl.exceptions"}
+    found = [(_shown(path), line, name) for path in _pure_modules() for name, line in _imports(path)]
+    pure = {_name(path) for path in _pure_modules()}
 
-    assert found and [one for one in found if not allowed & {one[2], one[2].partition(".")[0]}] == []
+    assert (
+        found
+        and [one for one in found if not allowed & {one[2], one[2].partition(".")[0]} and one[2] not in pure] == []
+    )
 
 
 def _is_impure(node: ast.AST) -> bool:
@@ -131,7 +176,7 @@ def _is_impure(node: ast.AST) -> bool:
 
 
 def test_pure_modules_use_random_for_its_type_only() -> None:
-    nodes = ((path, node) for path in _modules(*PURE_FOLDERS) for node in ast.walk(ast.parse(path.read_text())))
+    nodes = ((path, node) for path in _pure_modules() for node in ast.walk(ast.parse(path.read_text())))
 
     assert [f"{_shown(path)}: {ast.unparse(node)}" for path, node in nodes if _is_impure(node)] == []
 
@@ -144,13 +189,11 @@ def test_raft_knows_no_network_and_one_module_of_it_knows_pysyncobj(path: Path) 
     assert "pysyncobj" not in outside or path.name == "pysyncobj_core.py"
 
 
-def test_every_source_folder_is_linked_packaged_and_told() -> None:
-    """A new folder needs a link inside mesos_actor/, its line in setup.cfg, and words that say what lives there."""
+def test_every_source_folder_is_linked_and_told() -> None:
+    """A new folder needs a link inside mesos_actor/, and words that say what lives there."""
     packages = {str(path.parent.relative_to(ROOT)) for path in _modules(*MAY_IMPORT)}
-    listed = (ROOT / "setup.cfg").read_text()
 
     assert [folder for folder in MAY_IMPORT if not (ROOT / "mesos_actor" / folder).is_symlink()] == []
-    assert [name for name in sorted(packages) if f"    mesos_actor.{name.replace('/', '.')}\n" not in listed] == []
     assert [name for name in sorted(packages) if not ast.get_docstring(_opening(name))] == []
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from mesos_actor.actors.composition import marked
 from mesos_actor.actors.master_parts.leader_term import PARTS
+from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.protocol.access import ORDER_RIGHTS
 from mesos_actor.protocol.messages import MESSAGES, RECORDS
 from mesos_actor.protocol.messages.base import Message, Record
@@ -41,14 +42,21 @@ def test_it_is_declared_who_may_send_each_message() -> None:
 def test_a_new_leader_takes_in_every_kind_of_record() -> None:
     """One that nobody recovers would be forgotten with the leader that wrote it. What the cluster's record and those
     of its members say stands in Leading."""
-    recovered = {method.__recovers__ for part in PARTS for _, method in marked(part) if hasattr(method, "__recovers__")}
+    recovered = {
+        method.__recovers__
+        for part in (*PARTS, *MASTER_EXTENSIONS)
+        for _, method in marked(part)
+        if hasattr(method, "__recovers__")
+    }
 
     assert recovered == set(RECORD_KINDS) - {ClusterRecord, MemberRecord}
 
 
 def test_every_order_is_authorized_as_one() -> None:
     """Named operators, the gateway and the audit log all depend on an order's sender and on its place in `Order`."""
-    handlers = [method for part in PARTS for _, method in marked(part) if hasattr(method, "__handles__")]
+    handlers = [
+        method for part in (*PARTS, *MASTER_EXTENSIONS) for _, method in marked(part) if hasattr(method, "__handles__")
+    ]
     orders = {kind for one in handlers if one.__sender__ in (Sender.OPERATOR, Sender.OWNER) for kind in one.__handles__}
 
     assert orders == set(get_args(Order)), "list an order in Order; declare Sender.OPERATOR or OWNER (contributing.md)"

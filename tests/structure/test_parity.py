@@ -32,6 +32,6 @@ def test_row_has_a_mark_and_its_proof(row: list[str]) -> None:
     if mark == "not":
         assert where == ""
     else:
-        assert re.search(r"`(actors|isolation)/[\w/]+\.py`", where)
+        assert re.search(r"`(actors|isolation|features)/[\w/]+\.py`", where)
         assert re.search(r"`tests/[\w/]+/test_\w+\.py`", where)
         assert what

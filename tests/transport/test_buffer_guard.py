@@ -19,7 +19,7 @@ from mesos_actor.transport import buffer_guard
 from mesos_actor.transport.buffer_guard import FREE_BYTES, GROWTH_BYTES, Buffered, Growth, resident_bytes, to_close
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.zmq_sockets import Listener
-from tests.apps.port_sharing.sharing import sharing
+from tests.features.gateway.shell.port_sharing.sharing import sharing
 from tests.transport.test_zmq_flood import bob, connected
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
 

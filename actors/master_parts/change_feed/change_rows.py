@@ -8,15 +8,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.conditions import Conditions
-from mesos_actor.actors.master_parts.change_feed.change_log import Changed
-from mesos_actor.actors.master_parts.inspection.queries import agent_state
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
-from mesos_actor.protocol.messages.operations import ResourceState
-from mesos_actor.protocol.messages.values import Condition
-from mesos_actor.protocol.messages.watching import (
+from ....protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
+from ....protocol.messages.operations import ResourceState
+from ....protocol.messages.values import Condition
+from ....protocol.messages.watching import (
     AgentRow,
     ExecutorRow,
     FrameworkRow,
@@ -25,7 +20,12 @@ from mesos_actor.protocol.messages.watching import (
     RoleRow,
     TaskRow,
 )
-from mesos_actor.protocol.task_state import TaskState
+from ....protocol.task_state import TaskState
+from ...conditions import Conditions
+from ..inspection.queries import agent_state
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.term_tables import TermTables
+from .change_log import Changed
 
 MAX_ROWS = 400
 """Rows of one message: about a millisecond's work."""

@@ -9,18 +9,18 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.client_changes import for_client
-from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.change_feed.change_log import Changed
-from mesos_actor.actors.master_parts.change_feed.change_rows import Rows
-from mesos_actor.actors.master_parts.operators import Operators
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
-from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.messages.watching import Changes, Watch
-from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.senders import Sender
+from ....protocol.ids import Address, FrameworkId, OperationId
+from ....protocol.messages.scheduler import Refused
+from ....protocol.messages.watching import Changes, Watch
+from ....protocol.ownership import TRUSTED
+from ....protocol.senders import Sender
+from ...access.client_changes import for_client
+from ...actor import SECOND_US, Context, handles
+from ...composition import timer
+from ..operators import Operators
+from ..tables.term_tables import TermTables
+from .change_log import Changed
+from .change_rows import Rows
 
 MAX_WATCHERS = 100
 """Enough for the gateway of each master, and for some watchers of operators."""

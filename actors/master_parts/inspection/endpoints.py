@@ -13,14 +13,14 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any
 
-from mesos_actor.actors.access.framework_index import ending_of
-from mesos_actor.actors.access.visibility import Viewer
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
-from mesos_actor.protocol.messages.discovery import NamedPort
-from mesos_actor.protocol.resources.entry import MAX_ROLE_CHARS
-from mesos_actor.protocol.task_state import TaskState
+from ....protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
+from ....protocol.messages.discovery import NamedPort
+from ....protocol.resources.entry import MAX_ROLE_CHARS
+from ....protocol.task_state import TaskState
+from ...access.framework_index import ending_of
+from ...access.visibility import Viewer
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import FrameworkEntry, TaskEntry
 
 MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""

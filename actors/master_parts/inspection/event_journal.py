@@ -7,14 +7,14 @@ from collections.abc import Callable, Iterable, Mapping
 from heapq import merge
 from operator import attrgetter
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, TaskEntry
-from mesos_actor.actors.master_parts.timers import Timers
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Term
-from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.protocol.validation.task_queue import is_queue_drop
+from ....protocol.ids import AgentId, FrameworkId, Term
+from ....protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
+from ....protocol.task_state import TERMINAL, TaskState
+from ....protocol.validation.task_queue import is_queue_drop
+from ...actor import Context
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import AgentEntry, TaskEntry
+from ..timers import Timers
 
 MAX_CHARS = 300
 """Longer causes and task ids are truncated."""

@@ -8,10 +8,22 @@ from functools import partial
 
 from msgspec.structs import asdict, replace
 
-from mesos_actor.actors.allocator.interface import Refusal
-from mesos_actor.actors.allocator.quota_rules import KEPT_FOR
-from mesos_actor.actors.master_parts.inspection import queries
-from mesos_actor.actors.master_parts.inspection.queries import (
+from ....protocol.ids import AgentId
+from ....protocol.messages.access import AuditLine
+from ....protocol.messages.events import ClusterEvent
+from ....protocol.messages.hosts import HANDLES_DRAINS, MachineId
+from ....protocol.task_state import TERMINAL
+from ....protocol.validation.hosts import canonical, machine_ids
+from ...allocator.interface import Refusal
+from ...allocator.quota_rules import KEPT_FOR
+from ...problems import listing
+from ...reservations import listings
+from ...sharing.consumption import limit_in_the_way, quota_rows
+from ...sharing.principal_limits import PrincipalLimits
+from ..membership.agent_conditions import obstacles
+from ..tables.entries import AgentEntry, FrameworkEntry
+from . import queries
+from .queries import (
     Candidate,
     Row,
     View,
@@ -22,19 +34,7 @@ from mesos_actor.actors.master_parts.inspection.queries import (
     task_groups,
     task_row,
 )
-from mesos_actor.actors.master_parts.inspection.shortage import shortage
-from mesos_actor.actors.master_parts.membership.agent_conditions import obstacles
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.problems import listing
-from mesos_actor.actors.reservations import listings
-from mesos_actor.actors.sharing.consumption import limit_in_the_way, quota_rows
-from mesos_actor.actors.sharing.principal_limits import PrincipalLimits
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.access import AuditLine
-from mesos_actor.protocol.messages.events import ClusterEvent
-from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, MachineId
-from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.protocol.validation.hosts import canonical, machine_ids
+from .shortage import shortage
 
 MAX_RECENT = 10
 """Events shown with the subject of `why`."""

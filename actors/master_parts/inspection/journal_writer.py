@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
-from mesos_actor.actors.master_parts.proposals import Operation
-from mesos_actor.actors.master_parts.registry_client import RegistryClient
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
+from ....protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
+from ...actor import Context
+from ...composition import after_commit, after_refusal, recovers, timer
+from ..proposals import Operation
+from ..registry_client import RegistryClient
+from ..tables.term_tables import TermTables
 
 MAX_BATCH = 200
 """Events in one write. This many of the largest events fit in a log entry."""

@@ -18,20 +18,20 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict
 
-from mesos_actor.actors.access.visibility import Viewer
-from mesos_actor.actors.allocator.interface import Allocator
-from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
-from mesos_actor.actors.master_parts.inspection import endpoints
-from mesos_actor.actors.master_parts.inspection.event_journal import EventJournal
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
-from mesos_actor.protocol.ids import Address, ClusterId, FrameworkId, MasterId, Term, id_number
-from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
-from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
-from mesos_actor.protocol.messages.values import Condition, TaskSummary
-from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
-from mesos_actor.protocol.task_state import TaskState
+from ....protocol.ids import Address, ClusterId, FrameworkId, MasterId, Term, id_number
+from ....protocol.messages.clients import MAX_PAGE, Query, QueryResult
+from ....protocol.messages.registry import AgentRecord, FrameworkRecord
+from ....protocol.messages.values import Condition, TaskSummary
+from ....protocol.resources.bundle import MILLI, Resources, total
+from ....protocol.task_state import TaskState
+from ...access.visibility import Viewer
+from ...allocator.interface import Allocator
+from ...allocator.offer_backoff import OfferBackoff
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.offer_table import OfferTable
+from . import endpoints
+from .event_journal import EventJournal
 
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.master_parts.inspection.queries import Row, View, amounts
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
-from mesos_actor.protocol.ids import FrameworkId, Role
-from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
+from ....protocol.ids import FrameworkId, Role
+from ....protocol.resources.bundle import MILLI, Resources, total
+from ..tables.entries import AgentEntry, FrameworkEntry
+from .queries import Row, View, amounts
 
 MAX_HOLDERS = 3
 MAX_SHAPES = 10

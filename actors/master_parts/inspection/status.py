@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterable
 from operator import attrgetter
 
-from mesos_actor.actors.master_parts.inspection.queries import Row, View, agent_mode, agent_state, amounts
-from mesos_actor.actors.master_parts.membership.agent_conditions import lasting
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.protocol.resources.bundle import total
+from ....protocol.resources.bundle import total
+from ..membership.agent_conditions import lasting
+from ..tables.entries import AgentEntry
+from .queries import Row, View, agent_mode, agent_state, amounts
 
 MAX_WARNINGS = 10
 MAX_HOSTS = 3

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.messages.values import MAX_CONDITION_TEXT, MAX_CONDITIONS, Condition
+from ....protocol.messages.values import MAX_CONDITION_TEXT, MAX_CONDITIONS, Condition
 
 _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 

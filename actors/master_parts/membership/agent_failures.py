@@ -8,23 +8,8 @@ from __future__ import annotations
 from collections import deque
 from itertools import islice
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import after_commit, after_refusal, timer
-from mesos_actor.actors.master_parts.membership import unconfirmed
-from mesos_actor.actors.master_parts.membership.agent_conditions import bounded, obstacles
-from mesos_actor.actors.master_parts.membership.failure_detector import SLICES
-from mesos_actor.actors.master_parts.membership.history import History
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.portions import PortionedWork, Portions
-from mesos_actor.actors.master_parts.proposals import Operation
-from mesos_actor.actors.master_parts.reconciliation import explicit, status_of
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.sharing.revocable import set_revocable
-from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Node, Principal
-from mesos_actor.protocol.messages.agents import (
+from ....protocol.ids import Address, AgentId, FrameworkId, Node, Principal
+from ....protocol.messages.agents import (
     KillTask,
     Ping,
     Pong,
@@ -32,19 +17,34 @@ from mesos_actor.protocol.messages.agents import (
     ShutdownAgent,
     ShutdownFramework,
 )
-from mesos_actor.protocol.messages.clients import MarkAgentGone
-from mesos_actor.protocol.messages.registry import (
+from ....protocol.messages.clients import MarkAgentGone
+from ....protocol.messages.registry import (
     AgentRecord,
     Committed,
     MarkGone,
     MarkUnreachable,
     ProposalRefused,
 )
-from mesos_actor.protocol.messages.scheduler import AgentLost, OperationResult, Update
-from mesos_actor.protocol.messages.values import Condition
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
+from ....protocol.messages.values import Condition
+from ....protocol.ownership import LOCAL
+from ....protocol.senders import Sender
+from ....protocol.task_state import TERMINAL, Reason, TaskState
+from ...actor import Context, handles
+from ...composition import after_commit, after_refusal, timer
+from ...sharing.revocable import set_revocable
+from ..offers import Offers
+from ..portions import PortionedWork, Portions
+from ..proposals import Operation
+from ..reconciliation import explicit, status_of
+from ..registry_client import RegistryClient, request_of
+from ..sessions import Sessions
+from ..tables.entries import AgentEntry, TaskEntry
+from ..tables.term_tables import TermTables
+from . import unconfirmed
+from .agent_conditions import bounded, obstacles
+from .failure_detector import SLICES
+from .history import History
 
 MAX_MARKED_AT_ONCE = 1_000
 """Limit on agents marked unreachable per tick for a missed re-registration deadline; the rest follow in the next."""

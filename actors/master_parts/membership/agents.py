@@ -5,29 +5,8 @@ Source: Mesos src/master/master.cpp `registerSlave`, `reregisterSlave`.
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import after_commit, after_refusal, recovers
-from mesos_actor.actors.master_parts.membership.agent_failures import GONE, MACHINE_DOWN, AgentFailures
-from mesos_actor.actors.master_parts.membership.history import History
-from mesos_actor.actors.master_parts.membership.recall import shift_us
-from mesos_actor.actors.master_parts.membership.reregistration import (
-    Held,
-    Rejoined,
-    find_missing,
-    take_rest,
-    take_tasks,
-)
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.portions import PortionedWork, Portions
-from mesos_actor.actors.master_parts.proposals import Operation, Request
-from mesos_actor.actors.master_parts.reconciliation import status_of
-from mesos_actor.actors.master_parts.registry_client import RegistryClient
-from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.reservations.master_operations import ResourceOperations
-from mesos_actor.protocol.ids import Address, FrameworkId, TaskId, node_of
-from mesos_actor.protocol.messages.agents import (
+from ....protocol.ids import Address, FrameworkId, TaskId, node_of
+from ....protocol.messages.agents import (
     KillTask,
     Ping,
     RegisterAgent,
@@ -36,19 +15,40 @@ from mesos_actor.protocol.messages.agents import (
     ShutdownExecutor,
     ShutdownFramework,
 )
-from mesos_actor.protocol.messages.registry import (
+from ....protocol.messages.registry import (
     AdmitAgent,
     AgentRecord,
     Committed,
     ProposalRefused,
     UpdateAgent,
 )
-from mesos_actor.protocol.messages.scheduler import OTHER_TERM, ExecutorLost
-from mesos_actor.protocol.messages.values import TaskReport
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL, Reason
-from mesos_actor.protocol.validation import rules as validation
+from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost
+from ....protocol.messages.values import TaskReport
+from ....protocol.ownership import LOCAL
+from ....protocol.senders import Sender
+from ....protocol.task_state import TERMINAL, Reason
+from ....protocol.validation import rules as validation
+from ...actor import Context, handles
+from ...composition import after_commit, after_refusal, recovers
+from ...reservations.master_operations import ResourceOperations
+from ..offers import Offers
+from ..portions import PortionedWork, Portions
+from ..proposals import Operation, Request
+from ..reconciliation import status_of
+from ..registry_client import RegistryClient
+from ..sessions import Sessions
+from ..tables.entries import AgentEntry
+from ..tables.term_tables import TermTables
+from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
+from .history import History
+from .recall import shift_us
+from .reregistration import (
+    Held,
+    Rejoined,
+    find_missing,
+    take_rest,
+    take_tasks,
+)
 
 MAX_MISSING_TASKS = 10_000
 """The missing tasks that one reply names, so that it fits a message. For more, the agent must register again."""

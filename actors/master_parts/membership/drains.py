@@ -9,21 +9,21 @@ from __future__ import annotations
 from collections.abc import Container
 from itertools import islice
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.kills import Kills
-from mesos_actor.actors.master_parts.membership.agent_failures import MACHINE_DOWN, AgentFailures
-from mesos_actor.actors.master_parts.registry_client import RegistryClient
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import AgentId, FrameworkId
-from mesos_actor.protocol.messages.agents import ShutdownAgent, ShutdownExecutor
-from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, AnswerInverseOffer, Drain, InverseOffer, InverseOffers
-from mesos_actor.protocol.messages.registry import MarkGone, SetCordon
-from mesos_actor.protocol.messages.values import Unavailability
-from mesos_actor.protocol.ownership import DRAIN
-from mesos_actor.protocol.senders import Sender
-from mesos_actor.protocol.task_state import TERMINAL
+from ....protocol.ids import AgentId, FrameworkId
+from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor
+from ....protocol.messages.hosts import HANDLES_DRAINS, AnswerInverseOffer, Drain, InverseOffer, InverseOffers
+from ....protocol.messages.registry import MarkGone, SetCordon
+from ....protocol.messages.values import Unavailability
+from ....protocol.ownership import DRAIN
+from ....protocol.senders import Sender
+from ....protocol.task_state import TERMINAL
+from ...actor import Context, handles
+from ...composition import timer
+from ..kills import Kills
+from ..registry_client import RegistryClient
+from ..tables.entries import AgentEntry, FrameworkEntry
+from ..tables.term_tables import TermTables
+from .agent_failures import MACHINE_DOWN, AgentFailures
 
 PASS_US = 500_000
 MAX_KILLS_PER_PASS = 1_000

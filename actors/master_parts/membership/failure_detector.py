@@ -6,7 +6,7 @@ The agents are divided into slices and each tick pings one slice, which spreads 
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import AgentId
+from ....protocol.ids import AgentId
 
 SLICES = 10
 """Ticks in one ping interval."""

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.membership.recall import recall, shift_us
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent
-from mesos_actor.protocol.senders import Sender
+from ....protocol.ids import AgentId
+from ....protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent
+from ....protocol.senders import Sender
+from ...actor import Context, handles
+from ...composition import timer
+from ..tables.entries import AgentEntry
+from ..tables.term_tables import TermTables
+from .recall import recall, shift_us
 
 RECALL_TICK_US = 100_000
 RECALLS_A_TICK = 10

@@ -5,19 +5,19 @@ Source: Mesos src/master/http.cpp `drainAgent`, `deactivateAgent`, `updateMainte
 
 from __future__ import annotations
 
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.composition import after_commit, recovers
-from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.proposals import Operation
-from mesos_actor.actors.master_parts.registry_client import RegistryClient, request_of
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.master_parts.tables.term_tables import TermTables
-from mesos_actor.actors.problems.quarantine import Quarantine
-from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.hosts import ChangeMaintenance, Cordon, CordonAgent, UncordonAgent
-from mesos_actor.protocol.messages.registry import AgentRecord, Committed, MaintenanceRecord, SetCordon, SetMaintenance
-from mesos_actor.protocol.messages.scheduler import OperationResult
-from mesos_actor.protocol.senders import Sender
+from ....protocol.ids import Address
+from ....protocol.messages.hosts import ChangeMaintenance, Cordon, CordonAgent, UncordonAgent
+from ....protocol.messages.registry import AgentRecord, Committed, MaintenanceRecord, SetCordon, SetMaintenance
+from ....protocol.messages.scheduler import OperationResult
+from ....protocol.senders import Sender
+from ...actor import Context, handles
+from ...composition import after_commit, recovers
+from ...problems.quarantine import Quarantine
+from ..offers import Offers
+from ..proposals import Operation
+from ..registry_client import RegistryClient, request_of
+from ..tables.entries import AgentEntry
+from ..tables.term_tables import TermTables
 
 
 class Hosts:

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Sequence
 
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.task_history import Change
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.values import TaskReport
-from mesos_actor.protocol.task_state import TERMINAL
+from ....protocol.ids import FrameworkId
+from ....protocol.messages.values import TaskReport
+from ....protocol.task_state import TERMINAL
+from ...task_history import Change
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 
 SAME_CLOCK_US = 1_000_000
 """Smaller clock offsets are ignored: they are mostly message latency."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.actors.access.authorizer import Authorizer
-from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.master_parts.membership.agents import Agents
-from mesos_actor.actors.master_parts.replies import Replies
-from mesos_actor.protocol.ids import Address, Node, node_of
-from mesos_actor.protocol.messages.agents import RegisterAgent, RegistrationPart, RegistrationPartReceived
-from mesos_actor.protocol.senders import Sender
+from ....protocol.ids import Address, Node, node_of
+from ....protocol.messages.agents import RegisterAgent, RegistrationPart, RegistrationPartReceived
+from ....protocol.senders import Sender
+from ...access.authorizer import Authorizer
+from ...actor import Context, handles
+from ..replies import Replies
+from .agents import Agents
 
 MAX_UNFINISHED_BYTES = 1 << 30
 """The parts that a leader keeps for all agents together. Above it, the largest registration must start again."""

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.actors.master_parts.membership.recall import shifted
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.task_history import Change, missed, note
-from mesos_actor.protocol.ids import ExecutorId, FrameworkId, Role, TaskId, UpdateId
-from mesos_actor.protocol.messages.values import ExecutorReport, TaskReport
-from mesos_actor.protocol.resources.bundle import Resources, total
-from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState, may_follow
+from ....protocol.ids import ExecutorId, FrameworkId, Role, TaskId, UpdateId
+from ....protocol.messages.values import ExecutorReport, TaskReport
+from ....protocol.resources.bundle import Resources, total
+from ....protocol.task_state import TERMINAL, Reason, TaskState, may_follow
+from ...task_history import Change, missed, note
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from .recall import shifted
 
 
 class Rejoined:

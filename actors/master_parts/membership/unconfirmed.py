@@ -6,9 +6,9 @@ can detect orders that never reached the agent. (Mesos relies on TCP and on re-r
 
 from __future__ import annotations
 
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.protocol.ids import ExecutorId, FrameworkId, TaskId
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from ....protocol.ids import ExecutorId, FrameworkId, TaskId
+from ....protocol.task_state import TERMINAL, TaskState
+from ..tables.entries import AgentEntry
 
 STAGING_DOUBT_US = 10_000_000
 """A task that has had no update this long after its launch is reconciled with its agent."""

@@ -11,28 +11,28 @@ from collections import deque
 from collections.abc import Iterable
 from typing import TypeVar
 
-from mesos_actor.actors.access.audit_log import AuditLog
-from mesos_actor.actors.access.framework_index import FrameworkIndex
-from mesos_actor.actors.access.secret_store import SecretStore
-from mesos_actor.actors.allocator.interface import Allocator
-from mesos_actor.actors.allocator.policy import policy_of
-from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.master_parts.tables.team_memory import TeamMemory
-from mesos_actor.actors.master_parts.tables.unreachable_tasks import UnreachableTasks
-from mesos_actor.actors.problems.suspects import Suspect
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.fair_bounds import evicted
-from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, node_of
-from mesos_actor.protocol.messages.hosts import MachineId, Maintenance
-from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
-from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
-from mesos_actor.protocol.priorities import REVOCABLE_LABEL, priority_of
-from mesos_actor.protocol.resources.bundle import Resources, total
-from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
-from mesos_actor.protocol.validation.hosts import canonical, machine_ids
+from ....protocol.access import Access
+from ....protocol.fair_bounds import evicted
+from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, node_of
+from ....protocol.messages.hosts import MachineId, Maintenance
+from ....protocol.messages.quotas import Quota
+from ....protocol.messages.registry import AgentRecord, FrameworkRecord
+from ....protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
+from ....protocol.priorities import REVOCABLE_LABEL, priority_of
+from ....protocol.resources.bundle import Resources, total
+from ....protocol.task_state import TERMINAL, Reason, TaskState
+from ....protocol.validation.hosts import canonical, machine_ids
+from ...access.audit_log import AuditLog
+from ...access.framework_index import FrameworkIndex
+from ...access.secret_store import SecretStore
+from ...allocator.interface import Allocator
+from ...allocator.policy import policy_of
+from ...problems.suspects import Suspect
+from ...settings import MasterSettings
+from ..change_feed.change_log import ChangeLog
+from .entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from .team_memory import TeamMemory
+from .unreachable_tasks import UnreachableTasks
 
 __all__ = ["AgentEntry", "ClusterState", "ExecutorEntry", "FrameworkEntry", "TaskEntry"]
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
-from mesos_actor.protocol.ids import FrameworkId, Role, node_of
-from mesos_actor.protocol.resources.bundle import Resources, total
+from ....protocol.ids import FrameworkId, Role, node_of
+from ....protocol.resources.bundle import Resources, total
+from .cluster_state import ClusterState
+from .entries import AgentEntry, FrameworkEntry
+from .offer_table import OfferTable
 
 
 def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:

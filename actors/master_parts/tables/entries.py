@@ -9,12 +9,9 @@ from collections import deque
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
-from mesos_actor.actors.task_history import Change, note, with_killer
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import (
+from ....protocol.access import Access
+from ....protocol.errors import LocalError
+from ....protocol.ids import (
     Address,
     AgentId,
     ContainerId,
@@ -26,12 +23,12 @@ from mesos_actor.protocol.ids import (
     Term,
     UpdateId,
 )
-from mesos_actor.protocol.messages.agents import UpdateAccess
-from mesos_actor.protocol.messages.capabilities import OPERATIONS_CAPABILITY
-from mesos_actor.protocol.messages.hosts import Drain
-from mesos_actor.protocol.messages.progress import Progress
-from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
-from mesos_actor.protocol.messages.values import (
+from ....protocol.messages.agents import UpdateAccess
+from ....protocol.messages.capabilities import OPERATIONS_CAPABILITY
+from ....protocol.messages.hosts import Drain
+from ....protocol.messages.progress import Progress
+from ....protocol.messages.registry import AgentRecord, FrameworkRecord
+from ....protocol.messages.values import (
     AgentInfo,
     Condition,
     Demand,
@@ -43,9 +40,12 @@ from mesos_actor.protocol.messages.values import (
     TaskSummary,
     Unavailability,
 )
-from mesos_actor.protocol.ownership import EVICTORS, may_act_for
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from ....protocol.ownership import EVICTORS, may_act_for
+from ....protocol.resources.bundle import Resources
+from ....protocol.task_state import TERMINAL, TaskState
+from ...actor import Context
+from ...reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
+from ...task_history import Change, note, with_killer
 
 MAX_REFUSALS = 100
 """Refused launches remembered for a framework; the oldest is forgotten."""

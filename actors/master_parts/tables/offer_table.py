@@ -10,12 +10,12 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
-from mesos_actor.protocol.messages.values import AgentInfo, Offer, Unavailability
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.task_queue import max_queued
+from ....protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
+from ....protocol.messages.values import AgentInfo, Offer, Unavailability
+from ....protocol.resources.bundle import Resources
+from ....protocol.validation.task_queue import max_queued
+from ...allocator.interface import Allocation
+from ..change_feed.change_log import ChangeLog
 
 MAX_VOIDED = 10_000
 """Rescinded offers remembered with their reason, so that a late accept is told why; the oldest is forgotten."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.entries import TaskEntry
-from mesos_actor.actors.task_history import complete, covers_update
-from mesos_actor.protocol.ids import UpdateId
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, TaskState
+from ....protocol.ids import UpdateId
+from ....protocol.messages.values import Status
+from ....protocol.task_state import TERMINAL, TRANSITIONS, TaskState
+from ...task_history import complete, covers_update
+from .cluster_state import ClusterState
+from .entries import TaskEntry
 
 MAX_WAITING = 32
 """Unacknowledged updates cached per task, for replay when its framework reconnects. The agent retries the others."""

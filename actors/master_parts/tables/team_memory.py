@@ -15,14 +15,14 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Protocol
 
-from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.task_history import Change, brief
-from mesos_actor.protocol.access import Access
-from mesos_actor.protocol.decoded_size import decoded_bytes
-from mesos_actor.protocol.ids import FrameworkId, Principal
-from mesos_actor.protocol.messages.values import Status, Task, TaskSummary
+from ....protocol.access import Access
+from ....protocol.decoded_size import decoded_bytes
+from ....protocol.ids import FrameworkId, Principal
+from ....protocol.messages.values import Status, Task, TaskSummary
+from ...settings import MasterSettings
+from ...task_history import Change, brief
+from ..change_feed.change_log import ChangeLog
+from .entries import AgentEntry, FrameworkEntry, TaskEntry
 
 ENTRY_BYTES, ROW_BYTES = 1_000, 150
 """The memory of a table entry and of a change of state, without their texts."""

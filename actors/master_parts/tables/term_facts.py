@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from mesos_actor.protocol.ids import ClusterId, MasterId, Term
+from ....protocol.ids import ClusterId, MasterId, Term
 
 
 class TermFacts(msgspec.Struct, frozen=True):

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from mesos_actor.actors.actor import Context
-from mesos_actor.actors.allocator.interface import Allocator
-from mesos_actor.actors.allocator.offer_backoff import OfferBackoff
-from mesos_actor.actors.master_parts.change_feed.change_log import ChangeLog
-from mesos_actor.actors.master_parts.inspection.event_journal import EventJournal
-from mesos_actor.actors.master_parts.membership.failure_detector import FailureDetector
-from mesos_actor.actors.master_parts.reconciliation import Backlog
-from mesos_actor.actors.master_parts.replies import Replies
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.tables.offer_table import OfferTable
-from mesos_actor.actors.master_parts.tables.term_facts import TermFacts
-from mesos_actor.actors.master_parts.timers import Timers
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.messages.base import Message
+from ....protocol.messages.base import Message
+from ...actor import Context
+from ...allocator.interface import Allocator
+from ...allocator.offer_backoff import OfferBackoff
+from ...settings import MasterSettings
+from ..change_feed.change_log import ChangeLog
+from ..inspection.event_journal import EventJournal
+from ..membership.failure_detector import FailureDetector
+from ..reconciliation import Backlog
+from ..replies import Replies
+from ..timers import Timers
+from .cluster_state import ClusterState
+from .offer_table import OfferTable
+from .term_facts import TermFacts
 
 
 class TermTables:

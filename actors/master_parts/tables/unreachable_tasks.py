@@ -7,7 +7,7 @@ outcome: an agent that returns without such a task is asked to report it as miss
 
 from __future__ import annotations
 
-from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, TaskId, id_error
+from ....protocol.ids import AgentId, FrameworkId, Principal, TaskId, id_error
 
 MAX_AWAITED = 10_000
 """Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state

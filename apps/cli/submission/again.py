@@ -6,16 +6,16 @@ import contextlib
 from collections.abc import Callable
 from typing import Any
 
-from mesos_actor.actors.schedulers.batch_state import BatchState
-from mesos_actor.actors.schedulers.indexes import index_texts
-from mesos_actor.actors.schedulers.specs import batch_spec
-from mesos_actor.apps.cli.submission import jobs
-from mesos_actor.apps.cli.submission.batches import AGAIN_LABEL
-from mesos_actor.apps.cli.submission.detached import disk_errors, kept_by, locked, read_wanted, submitted
-from mesos_actor.apps.cli.submission.jobs import Connection
-from mesos_actor.protocol.errors import InvalidInput, NotFound
-from mesos_actor.protocol.ownership import may_act_for
-from mesos_actor.runtime.client import Row
+from ....features.jobs.batch.state import BatchState
+from ....features.jobs.specs.indexes import index_texts
+from ....features.jobs.specs.jobs import batch_spec
+from ....protocol.errors import InvalidInput, NotFound
+from ....protocol.ownership import may_act_for
+from ....runtime.client import Row
+from . import jobs
+from .batches import AGAIN_LABEL
+from .detached import disk_errors, kept_by, locked, read_wanted, submitted
+from .jobs import Connection
 
 SUCCESSOR_FILE = "successor"
 NOTHING_LEFT = "every instance has finished, or was ended for good; to run it anew, submit it"

@@ -8,24 +8,24 @@ import time
 from collections.abc import Callable, Sequence
 from types import FrameType
 
-from mesos_actor.actors.schedulers.batch_state import BatchState, is_lost
-from mesos_actor.actors.schedulers.follow import INTERRUPT, MAX_FOLLOWED, Emit
-from mesos_actor.actors.schedulers.indexes import index_texts
-from mesos_actor.actors.schedulers.input import FedBatch
-from mesos_actor.actors.schedulers.specs import BatchSpec
-from mesos_actor.apps.cli.exit_status import Exit, exit_of_task, signal_name
-from mesos_actor.apps.cli.output import dropped_text, note, truncated_text
-from mesos_actor.apps.cli.submission.saved_output import SavedOutput
-from mesos_actor.apps.cli.submission.task_input import TaskInput
-from mesos_actor.apps.cli.submission.task_output import SHOW_AGAIN_S, TaskOutput
-from mesos_actor.protocol.errors import LocalError, Unavailable
-from mesos_actor.protocol.ids import FrameworkId, TaskId
-from mesos_actor.protocol.messages.values import Offer, Status, Task
-from mesos_actor.protocol.task_state import Reason, is_terminal
-from mesos_actor.protocol.validation.task_queue import is_queue_drop
-from mesos_actor.runtime.logs import Log
-from mesos_actor.runtime.progress import Activity, activity
-from mesos_actor.runtime.session import run
+from ....features.jobs.batch.follow import INTERRUPT, MAX_FOLLOWED, Emit
+from ....features.jobs.batch.input import FedBatch
+from ....features.jobs.batch.state import BatchState, is_lost
+from ....features.jobs.specs.indexes import index_texts
+from ....features.jobs.specs.jobs import BatchSpec
+from ....protocol.errors import LocalError, Unavailable
+from ....protocol.ids import FrameworkId, TaskId
+from ....protocol.messages.values import Offer, Status, Task
+from ....protocol.task_state import Reason, is_terminal
+from ....protocol.validation.task_queue import is_queue_drop
+from ....runtime.logs import Log
+from ....runtime.progress import Activity, activity
+from ....runtime.session import run
+from ..exit_status import Exit, exit_of_task, signal_name
+from ..output import dropped_text, note, truncated_text
+from .saved_output import SavedOutput
+from .task_input import TaskInput
+from .task_output import SHOW_AGAIN_S, TaskOutput
 
 NO_MASTER = "no-master"
 """Timer that aborts the run if no master registers the framework."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.master_parts.membership.agent_conditions import lasting
-from mesos_actor.apps.cli.output import Row
+from ....actors.master_parts.membership.agent_conditions import lasting
+from ..output import Row
 
 PATIENCE_S = 5.0
 """Delay before `wait` reports a disconnected scheduler: after a leader change it reconnects within 1 to 2 s."""
@@ -22,7 +22,7 @@ def away_text(framework: Row) -> str:
     """Return advice for a framework whose scheduler is disconnected, or an empty string."""
     if not (since_s := away_s(framework)):
         return ""
-    from mesos_actor.apps.cli.submission.detached import process_of
+    from .detached import process_of
 
     framework_id = framework["framework_id"]
     what = f"{_kind(framework)} {framework['name']} ({framework_id}): its scheduler"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from mesos_actor.actors.jobs.submission import Submission
-from mesos_actor.actors.schedulers.specs import batch_spec
-from mesos_actor.apps.cli.submission import detached, jobs
-from mesos_actor.apps.cli.submission.jobs import Connection
-from mesos_actor.protocol.errors import InvalidInput, NotFound
+from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.specs.jobs import batch_spec
+from ....protocol.errors import InvalidInput, NotFound
+from . import detached, jobs
+from .jobs import Connection
 
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""

@@ -29,13 +29,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.actors.framework_parts.driver import USER_KEY
-from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, StorageError, Unavailable
-from mesos_actor.protocol.ids import id_error
-from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.file_names import naming
-from mesos_actor.runtime.session import STATE_FILE
-from mesos_actor.runtime.store import SqliteStore
+from ....actors.framework_parts.driver import USER_KEY
+from ....protocol.errors import InvalidInput, MesosActorError, NotFound, StorageError, Unavailable
+from ....protocol.ids import id_error
+from ....protocol.messages.records import UserRecord
+from ....runtime.file_names import naming
+from ....runtime.session import STATE_FILE
+from ....runtime.store import SqliteStore
 
 LOOK_AGAIN_S = 0.02
 END_WITHIN_S = 5.0

@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Sequence
 
-from mesos_actor.protocol.errors import InvalidInput
+from ....protocol.errors import InvalidInput
 
 ITEMS = ":::"
 """Each word after this separator is an item, as in GNU parallel."""

@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from mesos_actor.apps.cli.foreign_output import enforced_table
-from mesos_actor.apps.cli.output import note
-from mesos_actor.apps.cli.submission.away import away_text
-from mesos_actor.protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
-from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.protocol.messages.clients import Instruct
-from mesos_actor.protocol.messages.jobs import JobPage, ReadJob, SubmitJob
-from mesos_actor.runtime import client
-from mesos_actor.runtime.client import Row
-from mesos_actor.runtime.progress import activity
+from ....protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
+from ....protocol.ids import FrameworkId
+from ....protocol.messages.clients import Instruct
+from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
+from ....runtime import client
+from ....runtime.client import Row
+from ....runtime.progress import activity
+from ..foreign_output import enforced_table
+from ..output import note
+from .away import away_text
 
 if TYPE_CHECKING:
-    from mesos_actor.actors.jobs.submission import Submission
+    from ....features.jobs.hosting.submission import Submission
 
 POLL_INTERVAL_S = 0.05
 START_TIMEOUT_S = 30.0
@@ -47,7 +47,7 @@ class Connection(NamedTuple):
 
     def named(self, name: str) -> list[Row]:
         """Return the frameworks that have not ended and have this `NAME.ROLE`, or else this name; all for ""."""
-        from mesos_actor.protocol.access import qualified_name
+        from ....protocol.access import qualified_name
 
         def live(wanted: str) -> list[Row]:
             return [row for row in self.frameworks(**({"name": wanted} if wanted else {})) if row["state"] != "removed"]
@@ -59,7 +59,7 @@ class Connection(NamedTuple):
 
 def ambiguity(kind: str, name: str, found: Sequence[Mapping[str, Any]]) -> str:
     """The error for a name that several jobs have."""
-    from mesos_actor.protocol.access import qualified_name
+    from ....protocol.access import qualified_name
 
     names = sorted({qualified_name(row["name"], row["roles"]) for row in found})
     if len(names) == len(found):
@@ -77,8 +77,8 @@ def submit(
 ) -> str:
     """Create a job and return its id (see Submission.message). If a service or cron job of this name exists, apply the
     spec to that job instead. Raises InvalidInput, Unavailable."""
-    from mesos_actor.actors.jobs.runner import make_scheduler
-    from mesos_actor.runtime.cron_schedule import CronSchedule
+    from ....features.jobs.hosting.runner import make_scheduler
+    from ....features.jobs.shell.cron_schedule import CronSchedule
 
     scheduler = make_scheduler(CronSchedule, submission)
     message = submission.message(operation_id or client.new_id(), scheduler, framework_id, kept)
@@ -189,8 +189,8 @@ async def _describe(opened: client.Client, framework: Mapping[str, Any], deadlin
 
 def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return the submission and the scheduler's records of an ended job. Raises InvalidInput, Unavailable."""
-    from mesos_actor.actors.jobs.log import JobLog
-    from mesos_actor.actors.jobs.submission import read_state
+    from ....features.jobs.hosting.log import JobLog
+    from ....features.jobs.hosting.submission import read_state
 
     async def replay(opened: client.Client) -> JobLog:
         log, page = JobLog(), JobPage((), 0, has_more=True)

@@ -18,8 +18,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.bounds import MAX_CARRIED_BYTES
 
 ARCHIVE = ".tar.gz"
 

@@ -13,10 +13,10 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand
 
-from mesos_actor.apps.cli.options import choice, whole
-from mesos_actor.apps.cli.submission.items import ITEMS, command_lines, item_lines, split_items
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import plain_name
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import plain_name
+from ..options import choice, whole
+from .items import ITEMS, command_lines, item_lines, split_items
 
 RUN_ITEM = 'exec /bin/sh -c "$MESOS_ACTOR_ITEM"'
 
@@ -264,7 +264,7 @@ def one_command(
     ] = None,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
-    from mesos_actor.protocol.validation.limit_text import limit_pairs
+    from ....protocol.validation.limit_text import limit_pairs
 
     container: dict[str, Any] = {
         "image": image,
@@ -338,7 +338,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from mesos_actor.apps.cli.submission.spec_files import read_file
+        from .spec_files import read_file
 
         raw = read_file(Path(FROM_INPUT))
         items = item_lines(raw) if command else command_lines(raw)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from mesos_actor.runtime.standard_streams import complain
+from ....runtime.standard_streams import complain
 
 
 class SavedOutput:

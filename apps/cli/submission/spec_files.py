@@ -10,8 +10,8 @@ import tomllib
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.apps.cli.submission.local_files import with_local_files
-from mesos_actor.protocol.errors import InvalidInput
+from ....protocol.errors import InvalidInput
+from .local_files import with_local_files
 
 MAX_SPEC_BYTES = 16 * 1024 * 1024
 

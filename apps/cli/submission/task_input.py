@@ -19,8 +19,8 @@ import threading
 import time
 from collections.abc import Callable
 
-from mesos_actor.actors.schedulers.input import PIECE_BYTES, InputRead
-from mesos_actor.protocol.errors import LocalError
+from ....features.jobs.batch.input import PIECE_BYTES, InputRead
+from ....protocol.errors import LocalError
 
 FOREGROUND_S = 0.5
 """Interval at which a background job checks whether it may read its terminal."""

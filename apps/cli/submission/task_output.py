@@ -10,8 +10,8 @@ import sys
 import time
 from collections.abc import Iterable
 
-from mesos_actor.protocol.ids import TaskId
-from mesos_actor.runtime.standard_streams import OutputLost, silence
+from ....protocol.ids import TaskId
+from ....runtime.standard_streams import OutputLost, silence
 
 MAX_LINE_BYTES = 64 << 10
 """A longer line is shown in pieces, each as a line."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
-from mesos_actor.apps.terminal.cells import Quantity, duration, number, size
-from mesos_actor.apps.terminal.table import WIDE, Column, Row
+from ...terminal.cells import Quantity, duration, number, size
+from ...terminal.table import WIDE, Column, Row
 
 TIMELINE_CELLS = 24
 HEADINGS = {"hostname": "HOST", "framework_name": "JOB", "framework_id": "FRAMEWORK", "task_id": "TASK"}

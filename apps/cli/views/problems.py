@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesos_actor.apps.cli.output import Row, age, printable
-from mesos_actor.apps.terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
+from ...terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
+from ..output import Row, age, printable
 
 
 def problem_lines(status: Row, style: Style = PLAIN) -> Iterator[str]:

@@ -8,12 +8,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 
-from mesos_actor.apps.cli.output import print_object
-from mesos_actor.apps.cli.views.problems import problem_lines
-from mesos_actor.apps.cli.views.tables import scalars
-from mesos_actor.apps.terminal.cells import printable, usage
-from mesos_actor.apps.terminal.style import Style
-from mesos_actor.apps.terminal.table import Row
+from ...terminal.cells import printable, usage
+from ...terminal.style import Style
+from ...terminal.table import Row
+from ..output import print_object
+from .problems import problem_lines
+from .tables import scalars
 
 BAR_LENGTH = 20
 TIMEOUT_S = 5.0
@@ -33,7 +33,7 @@ def quick_options(words: Sequence[str], environ: Mapping[str, str]) -> tuple[str
 
 def print_status(masters: str, key_dir: str, insecure: bool, timeout_s: float, as_json: bool) -> None:
     """Ask the leader and print its answer. Raises MesosActorError."""
-    from mesos_actor.runtime.client import query
+    from ....runtime.client import query
 
     (row,) = query(masters, key_dir, insecure, timeout_s, "status", {})
     if row["frameworks"]["disconnected"]:
@@ -48,7 +48,7 @@ def print_status(masters: str, key_dir: str, insecure: bool, timeout_s: float, a
 
 def _missing(frameworks: Sequence[Row]) -> list[str]:
     """Return advice for the first few disconnected schedulers."""
-    from mesos_actor.apps.cli.submission.away import away_text
+    from ..submission.away import away_text
 
     texts = [text for framework in frameworks if (text := away_text(framework))]
     more = f"{len(texts) - MAX_MISSING} more; see: mesos-actor frameworks --state disconnected"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from mesos_actor.apps.terminal.cells import Quantity, age, amount, duration, percent, usage
-from mesos_actor.apps.terminal.table import WIDE, Column, Row
+from ...terminal.cells import Quantity, age, amount, duration, percent, usage
+from ...terminal.table import WIDE, Column, Row
 
 OWN_COLUMNS = {"cpus": 0, "mem": 0, "gpus": 1, "disk": 4}
 """The resources that have a column of their own, and its `optional` rank."""

@@ -11,16 +11,16 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from mesos_actor.apps.terminal import screen
-from mesos_actor.apps.terminal.cells import Quantity, duration, size, usage
-from mesos_actor.apps.terminal.style import PLAIN, YELLOW, Style
-from mesos_actor.apps.terminal.table import Column
-from mesos_actor.apps.terminal.view import View
-from mesos_actor.protocol.errors import Unavailable
-from mesos_actor.protocol.messages.clients import Query, QueryResult
-from mesos_actor.runtime.client import Client, Row, new_id
-from mesos_actor.runtime.loop_signals import loop_signals
-from mesos_actor.runtime.progress import activity
+from ....protocol.errors import Unavailable
+from ....protocol.messages.clients import Query, QueryResult
+from ....runtime.client import Client, Row, new_id
+from ....runtime.loop_signals import loop_signals
+from ....runtime.progress import activity
+from ...terminal import screen
+from ...terminal.cells import Quantity, duration, size, usage
+from ...terminal.style import PLAIN, YELLOW, Style
+from ...terminal.table import Column
+from ...terminal.view import View
 
 MAX_SILENT = 5
 """Limit on the unresponsive agents that are named."""

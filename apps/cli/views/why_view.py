@@ -5,12 +5,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 
-from mesos_actor.apps.cli.events import event_texts, holder_text
-from mesos_actor.apps.cli.output import Row, age, print_rows, printable
-from mesos_actor.apps.cli.submission.away import away_text
-from mesos_actor.apps.cli.views.problems import lines_of
-from mesos_actor.apps.cli.views.tables import REFUSALS, agent_state, ends_in, progress_of
-from mesos_actor.apps.terminal.style import Style
+from ...terminal.style import Style
+from ..events import event_texts, holder_text
+from ..output import Row, age, print_rows, printable
+from ..submission.away import away_text
+from .problems import lines_of
+from .tables import REFUSALS, agent_state, ends_in, progress_of
 
 MAX_LISTED, EXAMPLES = 10, 2
 """With more refusals than the first, only so many are shown for each reason."""

@@ -14,7 +14,7 @@ from mesos_actor.actors.agent_parts.update_streams import WINDOW
 from mesos_actor.protocol.messages.check_values import Check, CheckState
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.world.world import InvariantViolation
-from tests.actors.agent_api.http_scene import Owner, sleeper
+from tests.features.mesos_api.agent.http_scene import Owner, sleeper
 
 EVERY_SECOND = Check("http", port=80, delay_ms=500, interval_ms=1_000, timeout_ms=200, grace_ms=0)
 READY, UNREADY = ("RUNNING", True), ("RUNNING", False)

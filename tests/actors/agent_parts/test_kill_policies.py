@@ -8,8 +8,8 @@ from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.messages.values import Status, Task
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.world.containers import Run
-from tests.actors.agent_api.http_scene import Owner, on_executor, sleeper
-from tests.actors.gateway_parts.mesos_client import Client
+from tests.features.mesos_api.agent.http_scene import Owner, on_executor, sleeper
+from tests.features.mesos_api.mesos_client import Client
 
 
 class Interrupting(Owner):

@@ -30,8 +30,8 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.kernel import WorldSettings
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Run
-from tests.actors.agent_api.http_scene import Owner, on_executor
 from tests.actors.allocator.test_quota_book import quota
+from tests.features.mesos_api.agent.http_scene import Owner, on_executor
 from tests.simulation.checks.test_sharing import outcome, set_quotas, submit
 from tests.simulation.checks.test_starvation import among_teams
 

@@ -11,13 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.agent_api.view import AgentView
 from mesos_actor.actors.agent_parts import retained_data
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
 from mesos_actor.actors.agent_parts.client_requests import timed_team
 from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
 from mesos_actor.actors.framework import command_task, executor_task
-from mesos_actor.actors.schedulers.specs import service_spec
+from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.mesos_api.agent.view import AgentView
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
 from mesos_actor.protocol.messages.base import Message
@@ -32,9 +32,9 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState
 from mesos_actor.protocol.validation.team_limits import among_teams_error
 from mesos_actor.testing import SimCluster
-from tests.actors.agent_api.http_scene import Owner
 from tests.actors.agent_parts.test_tenants import SERVICE
-from tests.actors.job_cluster import submit
+from tests.features.jobs.job_cluster import submit
+from tests.features.mesos_api.agent.http_scene import Owner
 from tests.simulation.checks.test_starvation import among_teams
 from tests.simulation.workloads import worker
 

@@ -7,12 +7,12 @@ from unittest.mock import patch
 import pytest
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.schedulers.specs import service_spec
+from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.testing import cluster
-from tests.actors.job_cluster import submit
+from tests.features.jobs.job_cluster import submit
 
 SERVICE = {"command": ["sleep", "1000"], "uris": ["http://host/file"], "health_check": {"shell": "true"}}
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.gateway_parts.mirroring.mirror import Mirror
 from mesos_actor.actors.master_parts.change_feed import change_rows, changes
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import OperationId, Term
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.messages.scheduler import Refused, Teardown
 from mesos_actor.protocol.messages.watching import Changes, Watch
 from mesos_actor.protocol.task_state import TaskState
-from tests.actors.gateway_world import GATEWAY, follow
 from tests.actors.master_world import World, task
+from tests.features.gateway.gateway_world import GATEWAY, follow
 from tests.protocol.test_access import rule
 
 

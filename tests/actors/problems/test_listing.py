@@ -17,7 +17,7 @@ from mesos_actor.protocol.ids import Address, Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.job_cluster import ask, instruct, submit
+from tests.features.jobs.job_cluster import ask, instruct, submit
 from tests.simulation.checks.test_starvation import among_teams
 
 WEB = {"name": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}

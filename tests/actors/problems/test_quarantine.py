@@ -18,8 +18,8 @@ from mesos_actor.protocol.messages.hosts import UncordonAgent
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.job_cluster import ask, outcome, submit
 from tests.actors.problems.test_listing import rows, titles
+from tests.features.jobs.job_cluster import ask, outcome, submit
 from tests.protocol.test_access import rule
 from tests.simulation.checks.test_starvation import set_teams
 

@@ -12,8 +12,8 @@ from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.actors.allocator.test_quota_book import quota
-from tests.actors.gateway_cluster import Cluster
 from tests.actors.master_world import World, report, task
+from tests.features.gateway.gateway_cluster import Cluster
 
 CLIENT = Address("peer:cli/client")
 

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.schedulers.batch_state import BatchState
-from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.apps.cli.submission import again
 from mesos_actor.apps.cli.submission.batches import AGAIN_LABEL
 from mesos_actor.apps.cli.submission.jobs import Connection
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.task_state import TaskState
-from tests.actors.schedulers.test_batch_state import offer, status
+from tests.features.jobs.batch.test_state import offer, status
 
 CLUSTER = Connection("", "", False, 1.0)
 FILES = [{"name": "old.py", "data": ""}, {"name": "same.py", "data": ""}]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.schedulers.specs import ITEM, batch_spec
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.submission.attended import AttendedBatch, _verdict
+from mesos_actor.features.jobs.specs.jobs import ITEM, batch_spec
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import cluster
 

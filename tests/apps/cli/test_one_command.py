@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.schedulers.batch_state import BatchState
-from mesos_actor.actors.schedulers.specs import batch_spec
 from mesos_actor.apps.cli import app
 from mesos_actor.apps.cli.submission import batches
 from mesos_actor.apps.cli.submission.one_command import one_command
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.messages.values import Task
-from tests.actors.schedulers.test_batch_state import offer
+from tests.features.jobs.batch.test_state import offer
 
 
 def launched(*words: str, **options: Any) -> Sequence[Task]:

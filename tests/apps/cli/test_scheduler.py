@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.actors.schedulers.batch import Batch
 from mesos_actor.apps.cli.scheduler import _framework
+from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import cluster
 

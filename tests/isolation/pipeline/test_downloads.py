@@ -17,9 +17,9 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from mesos_actor.actors.gateway_parts.conversion.translation import uri_of
-from mesos_actor.actors.schedulers.specs import service_spec
-from mesos_actor.apps.gateway.origins import Origin, origin_of
+from mesos_actor.features.gateway.shell.origins import Origin, origin_of
+from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.mesos_api.conversion.translation import uri_of
 from mesos_actor.isolation.pipeline import download_process
 from mesos_actor.isolation.pipeline.downloads import Downloads
 from mesos_actor.isolation.pipeline.fetch import Reader, Sources, fetch

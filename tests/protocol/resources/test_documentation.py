@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor import Attributes, Resources
-from mesos_actor.actors.schedulers.constraints import parse_constraint
+from mesos_actor.actors.constraints import parse_constraint
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs" / "resources.md").read_text()
 

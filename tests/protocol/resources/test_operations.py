@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.schedulers.placement import fill
+from mesos_actor.features.jobs.placement import fill
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.entry import json_of

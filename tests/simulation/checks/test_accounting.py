@@ -9,17 +9,18 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.accounting import accountant
-from mesos_actor.actors.accounting.accountant import Accountant
 from mesos_actor.actors.actor import Actor, Context, handles
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import batch_spec
+from mesos_actor.actors.composition import on_event
+from mesos_actor.features.history import accountant
+from mesos_actor.features.history.accountant import Accountant
+from mesos_actor.features.history.shell.port import HistoryPort
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import Address, OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.history import DAY_US, QueryHistory
 from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.runtime.history.port import HistoryPort
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
@@ -62,7 +63,7 @@ def with_crashes() -> SimCluster:
     sim = cluster(agents=2, masters=3, master=KEEP)
     mine = submit(sim, 24, 2)
     for _ in range(2):
-        sim.until(lambda: any(agent.up and agent.actor.accountant.ended for agent in sim.agents))
+        sim.until(lambda: any(agent.up and agent.accountant.ended for agent in sim.agents))
         sim.run(0.7)
         leader = sim.leading_host()
         assert leader is not None
@@ -102,6 +103,7 @@ def confirmed_before_replication(patch: pytest.MonkeyPatch) -> None:
 def counted_again_after_a_restart(patch: pytest.MonkeyPatch) -> None:
     load = Accountant.load
 
+    @on_event("recovered")
     def forgetful(self: Accountant, ctx: Context, records: Any) -> None:
         load(self, ctx, records)
         self._state = replace(self._state, counted=min(self.ended, default=self._newest + 1) - 1)
@@ -112,6 +114,7 @@ def counted_again_after_a_restart(patch: pytest.MonkeyPatch) -> None:
 def unconfirmed_tasks_are_not_recovered(patch: pytest.MonkeyPatch) -> None:
     load = Accountant.load
 
+    @on_event("recovered")
     def forgetful(self: Accountant, ctx: Context, records: Any) -> None:
         load(self, ctx, {key: one for key, one in records.items() if key == accountant.KEY})
 
@@ -158,7 +161,7 @@ def test_without_a_majority_queries_are_refused_and_usage_outlasts_dropped_rows(
             patch.setattr(port, "_on_pull", lambda *_: None)
         sim.until(lambda: mine.ended)
         sim.run(11)
-        assert (ask(sim, "usage").reason, sim.agents[0].actor.accountant.dropped) == ("unavailable", 8)
+        assert (ask(sim, "usage").reason, sim.agents[0].accountant.dropped) == ("unavailable", 8)
 
     sim.settle()
     assert ask(sim, "usage")[0]["tasks"] == 12

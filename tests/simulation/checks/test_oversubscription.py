@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.actors.allocator.agent_pool import AgentPool
-from mesos_actor.actors.gateway_parts.conversion.translation import resources_of
 from mesos_actor.actors.sharing.oversubscription import Oversubscription
+from mesos_actor.features.mesos_api.conversion.translation import resources_of
 from mesos_actor.isolation.cgroups.isolator import limits_of
 from mesos_actor.isolation.cgroups.limits import weight_of
 from mesos_actor.protocol.ids import ContainerId, FrameworkId

@@ -13,13 +13,13 @@ from mesos_actor.actors.allocator.quota_book import Meter
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
 from mesos_actor.actors.sharing import gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
 from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.actors.sharing.victims import Planner
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.protocol.ids import ExecutorId, Role
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas

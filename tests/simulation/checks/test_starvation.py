@@ -12,10 +12,10 @@ from mesos_actor.actors.allocator.idle_offers import IdleOffers
 from mesos_actor.actors.allocator.policy import policy_of
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.master_parts import offers as offers_part
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import service_spec
 from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.actors.sharing.victims import Planner
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.values import Demand, Offer

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.actor import Actor, Context, handles
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import BatchSpec, TaskSpec, batch_spec, service_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec, service_spec
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import batch_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.testing import cluster
 

@@ -10,10 +10,10 @@ import pytest
 
 from mesos_actor.actors.master_parts.membership.drains import Drains
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.service_drain import MovableService
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.service.drain import MovableService
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.hosts import (

@@ -11,16 +11,16 @@ from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
 from mesos_actor.actors.endpoint_list import EndpointList
 from mesos_actor.actors.master_parts.inspection import endpoints
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.containers import KillContainer
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.job_cluster import ask, submission, submit
+from tests.features.jobs.job_cluster import ask, submission, submit
 
 WEB = {"name": "web", "command": ["sleep", "1000000"], "instances": 2, "ports": 2}
 BOTH = ["web.0.1", "web.1.1"]

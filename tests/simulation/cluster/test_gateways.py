@@ -8,21 +8,21 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from mesos_actor.actors.gateway_parts import event_streams
-from mesos_actor.actors.gateway_parts.mirroring import feed
-from mesos_actor.actors.gateway_parts.mirroring.mirrored_state import MirroredState
-from mesos_actor.actors.gateway_parts.subscriptions import admission
-from mesos_actor.actors.gateway_parts.subscriptions.http_framework import HttpFramework
-from mesos_actor.actors.gateway_parts.subscriptions.live_tasks import LiveTasks
 from mesos_actor.actors.master_parts import reconciliation
 from mesos_actor.actors.master_parts.frameworks import Frameworks
+from mesos_actor.features.gateway.mirroring import feed
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredState
+from mesos_actor.features.mesos_api.master import event_streams
+from mesos_actor.features.mesos_api.scheduler import admission
+from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
+from mesos_actor.features.mesos_api.scheduler.live_tasks import LiveTasks
 from mesos_actor.protocol.messages.scheduler import Heartbeat
 from mesos_actor.simulation.checks.gateways import settle
 from mesos_actor.simulation.cluster.gateways import JSON
 from mesos_actor.simulation.cluster.http_scheduler import HttpScheduler
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SeededPlan, cluster
-from tests.actors.gateway_parts.mesos_client import Client, add_gateway
+from tests.features.mesos_api.mesos_client import Client, add_gateway
 from tests.simulation.chaos import blows, chances, strike
 from tests.simulation.checks.test_starvation import among_teams
 

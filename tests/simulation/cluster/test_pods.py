@@ -7,9 +7,9 @@ import random
 
 import pytest
 
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.simulation.build import cluster
 from tests.simulation.chaos import LaunchesToo, blows, chances, strike
 

@@ -6,8 +6,8 @@ import pytest
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import client_requests
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import batch_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ReadFile

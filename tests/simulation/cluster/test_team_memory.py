@@ -21,7 +21,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster
-from tests.actors import job_cluster
+from tests.features.jobs import job_cluster
 from tests.simulation.checks.test_sharing import outcome, running, submit
 from tests.simulation.checks.test_starvation import among_teams
 from tests.simulation.cluster.test_team_bounds import Deaf, Talkative

@@ -40,9 +40,9 @@ from mesos_actor.raft import operator_requests, registry_state
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.agent_api.http_scene import Owner
 from tests.actors.agent_parts.test_team_shares import SMALL, Sender
-from tests.actors.job_cluster import submission, submit
+from tests.features.jobs.job_cluster import submission, submit
+from tests.features.mesos_api.agent.http_scene import Owner
 from tests.protocol.test_access import rule
 from tests.simulation.checks.test_starvation import among_teams, set_teams
 from tests.simulation.cluster.test_drains import drain

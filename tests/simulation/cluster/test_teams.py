@@ -22,8 +22,8 @@ from mesos_actor.actors.agent_parts import client_requests, tasks
 from mesos_actor.actors.agent_parts.workload import Workload
 from mesos_actor.actors.framework import executor_task
 from mesos_actor.actors.master_parts.launches import Launches
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.specs import batch_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
@@ -51,7 +51,7 @@ from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.sandboxes import FakeSandbox
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
-from tests.actors.job_cluster import submission, submit
+from tests.features.jobs.job_cluster import submission, submit
 from tests.protocol.test_access import rule
 from tests.simulation.workloads import One, Worker, worker
 

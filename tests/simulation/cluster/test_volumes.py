@@ -14,11 +14,11 @@ from mesos_actor import Framework, Launch, Offer, OperationResult, Resources, Ta
 from mesos_actor.actors.master_parts import launches, leader_term
 from mesos_actor.actors.reservations import plans, rules
 from mesos_actor.actors.reservations.agent_resources import AgentResources
-from mesos_actor.actors.reservations.service_volumes import ServiceVolumes
 from mesos_actor.actors.reservations.volume_sizes import VolumeSizes
-from mesos_actor.actors.schedulers.batch import Batch
-from mesos_actor.actors.schedulers.service import Service
-from mesos_actor.actors.schedulers.specs import batch_spec, service_spec
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.service.volumes import ServiceVolumes
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import OperationId, Principal, Role
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from mesos_actor import Resources
-from mesos_actor.apps.callables.executor import WORKER_MEM_MB
+from mesos_actor.features.calls.shell.executor import WORKER_MEM_MB
 from mesos_actor.runtime.client import Row, query
 from mesos_actor.runtime.config_values import name_of
 from mesos_actor.runtime.credentials import credentials

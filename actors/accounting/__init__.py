@@ -1,5 +1,0 @@
-"""Accounting: the actors' side of the history (protocol/messages/history.py).
-
-An agent's `accountant` records its tasks, counts their daily `usage`, and reports both until they are confirmed. The
-leader's `recorder` adds the frameworks, and passes rows and queries to the history port (runtime/history).
-"""

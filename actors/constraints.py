@@ -1,0 +1,214 @@
+"""Placement constraints: conditions that an offer's host name and attributes must meet for a task to run there.
+
+| text               | is met when                                                                          |
+|--------------------|--------------------------------------------------------------------------------------|
+| `rack==r1`         | the attribute `rack` is there and is `r1`                                            |
+| `rack!=r1`         | it is anything else, or is not there                                                 |
+| `os=~ubuntu.*`     | it is there and the whole of its text matches the regular expression                 |
+| `os!~ubuntu.*`     | its text does not match, or it is not there                                          |
+| `exists(gpu)`      | it is there, with any value                                                          |
+| `!exists(gpu)`     | it is not                                                                            |
+
+Marathon's notation is accepted too: `rack:IS:r1`, `rack:CLUSTER:r1`, `os:LIKE:REGEX`, `os:UNLIKE:REGEX`, and the
+*relations* `hostname:UNIQUE`, `rack:MAX_PER:2`, `rack:CLUSTER` and `zone:GROUP_BY[:3]`. A relation depends on where the
+other tasks run. This module only checks that the agent has its attribute; scoring.py does the rest.
+
+`hostname`, `agent` (the agent's id) and `isolation` (`cgroups`, `process`) may be used as attribute names. Numbers
+are compared as numbers: `2.0` is `2`. The handling of absent attributes follows Mesos' offer constraints
+(include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
+
+Regular expressions have RE2's syntax (actors/patterns.py).
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Iterable
+from functools import lru_cache
+
+import msgspec
+
+from ..protocol.errors import InvalidInput
+from ..protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
+from ..protocol.messages.values import Demand, Offer
+from ..protocol.resources import text as resource_text
+from ..protocol.resources.bundle import Attribute
+from .patterns import MAX_CACHED, MAX_PATTERN_CHARS, matcher
+
+MAX_TEXT_CHARS = 1_000
+"""Longer constraints are refused."""
+
+_COMPARISON = re.compile(r"([^=!~]*)(==|!=|=~|!~)\s*(.*)", re.DOTALL)
+_EXISTENCE = re.compile(r"(!?)\s*exists\s*\((.*)\)", re.DOTALL)
+_MARATHON = re.compile(r"([^:=!~]*):(UNIQUE|MAX_PER|GROUP_BY|CLUSTER|IS|LIKE|UNLIKE)(?::(.*))?", re.DOTALL)
+_ALIASES = {"IS": "==", "CLUSTER": "==", "LIKE": "=~", "UNLIKE": "!~"}
+_FIX = (
+    "write NAME==VALUE, NAME!=VALUE, NAME=~REGEX, NAME!~REGEX, exists(NAME) or !exists(NAME); or NAME:UNIQUE, "
+    "NAME:MAX_PER:N, NAME:GROUP_BY[:N] or NAME:CLUSTER"
+)
+MAX_CONSTRAINTS = 100
+"""Limit on the constraints of one spec."""
+
+Site = dict[str, str]
+"""All that constraints can name of an agent: its attributes, `hostname`, `agent` and `isolation`."""
+
+
+def site_of(offer: Offer) -> Site:
+    """Return the site of an offer's agent."""
+    attributes = {one.name: one.value for one in offer.attributes}
+    return attributes | {"hostname": offer.hostname, "agent": offer.agent_id, "isolation": offer.isolation}
+
+
+class Operator(enum.StrEnum):
+    EQUALS = "=="
+    DIFFERS = "!="
+    MATCHES = "=~"
+    MATCHES_NOT = "!~"
+    EXISTS = "exists"
+    EXISTS_NOT = "!exists"
+    UNIQUE = "UNIQUE"
+    MAX_PER = "MAX_PER"
+    GROUP_BY = "GROUP_BY"
+    CLUSTER = "CLUSTER"
+
+
+class Constraint(msgspec.Struct, frozen=True):
+    """One constraint; `parse_constraint` makes it."""
+
+    name: str
+    """An attribute, or `hostname`, `agent`, `isolation`."""
+    operator: Operator
+    value: str = ""
+    """The canonical value, the regular expression, or a relation's number; empty if there is none."""
+
+    @property
+    def is_relation(self) -> bool:
+        """Whether the constraint depends on where other tasks run."""
+        return self.operator in (Operator.UNIQUE, Operator.MAX_PER, Operator.GROUP_BY, Operator.CLUSTER)
+
+    def __str__(self) -> str:
+        if self.is_relation:
+            return f"{self.name}:{self.operator}:{self.value}".removesuffix(":")
+        if self.operator in (Operator.EXISTS, Operator.EXISTS_NOT):
+            return f"{self.operator}({self.name})"
+        return f"{self.name}{self.operator}{self.value}"
+
+    def matches(self, offer: Offer) -> str | None:
+        """None if the offer's agent meets the constraint; otherwise a human-readable reason."""
+        found = self._value_in(offer)
+        match self.operator:
+            case Operator.EXISTS | Operator.UNIQUE | Operator.MAX_PER | Operator.GROUP_BY | Operator.CLUSTER:
+                met = found is not None
+            case Operator.EXISTS_NOT:
+                met = found is None
+            case Operator.EQUALS:
+                met = found == self.value
+            case Operator.DIFFERS:
+                met = found != self.value
+            case Operator.MATCHES:
+                met = found is not None and matcher(self.value)(found)
+            case Operator.MATCHES_NOT:
+                met = found is None or not matcher(self.value)(found)
+        if met:
+            return None
+        return f"{self}: the agent has {f'{self.name} {found}' if found is not None else f'no {self.name}'}"
+
+    def _value_in(self, offer: Offer) -> str | None:
+        match self.name:
+            case "hostname":
+                return offer.hostname
+            case "agent":
+                return offer.agent_id
+            case "isolation":
+                return offer.isolation
+        attribute = offer.attributes.get(self.name)
+        return None if attribute is None else attribute.value
+
+
+def is_one_per_agent(constraint: Constraint) -> bool:
+    """Whether it is `hostname:UNIQUE` or `agent:UNIQUE`."""
+    return constraint.operator is Operator.UNIQUE and constraint.name in ("hostname", "agent")
+
+
+def with_constraints(demands: Iterable[tuple[Demand, Iterable[Constraint]]]) -> list[Demand]:
+    """The demands with their constraints, as far as a master accepts that many."""
+    known: set[str] = set()
+    found = []
+    for demand, constraints in demands:
+        texts = tuple(text for text in map(str, constraints) if len(text) <= MAX_TEXT_CHARS)
+        fits = len(known.union(texts)) <= MAX_DEMAND_CONSTRAINTS
+        known.update(texts if fits else ())
+        found.append(msgspec.structs.replace(demand, constraints=texts) if fits and texts else demand)
+    return found
+
+
+KEEPS_LIMITS = Constraint("isolation", Operator.DIFFERS, "process")
+"""The constraint for tasks with limits: the agent must be able to enforce them."""
+
+
+def first_unmet(constraints: Iterable[Constraint], offer: Offer) -> str | None:
+    """Why a task with these constraints cannot use the offer, or None."""
+    return next((problem for one in constraints if (problem := one.matches(offer)) is not None), None)
+
+
+@lru_cache(MAX_CACHED)
+def parse_constraint(text: str) -> Constraint:
+    """The constraint written in `text`. Raises InvalidInput, naming the value and the fix."""
+    if len(text) > MAX_TEXT_CHARS:
+        raise resource_text.invalid("constraint", text, f"is longer than {MAX_TEXT_CHARS} characters", "shorten it")
+    if existence := _EXISTENCE.fullmatch(text.strip()):
+        operator = Operator.EXISTS_NOT if existence[1] else Operator.EXISTS
+        return Constraint(_checked_name(text, existence[2].strip()), operator)
+    written = text
+    if marathon := _MARATHON.fullmatch(text.strip().removeprefix("@")):
+        name, word, value = marathon.groups("")
+        if word not in _ALIASES or (word == Operator.CLUSTER and not value):
+            return _relation(text, name, Operator(word), value)
+        written = name + _ALIASES[word] + value
+    comparison = _COMPARISON.fullmatch(written.strip())
+    if not comparison:
+        raise resource_text.invalid("constraint", text, "is not a constraint", _FIX)
+    name, operator, value = _checked_name(text, comparison[1].strip()), Operator(comparison[2]), comparison[3]
+    if not value:
+        raise resource_text.invalid("constraint", text, "has no value", _FIX)
+    if operator in (Operator.MATCHES, Operator.MATCHES_NOT):
+        return Constraint(name, operator, _checked_pattern(text, value))
+    if name in ("hostname", "agent", "isolation"):
+        return Constraint(name, operator, value)
+    try:
+        return Constraint(name, operator, _canonical(name, value))
+    except InvalidInput as problem:
+        raise resource_text.invalid("constraint", text, "has a value that no attribute has", str(problem)) from None
+
+
+def _relation(text: str, name: str, operator: Operator, number: str) -> Constraint:
+    if number and operator is Operator.UNIQUE:
+        raise resource_text.invalid("constraint", text, "has a value after UNIQUE", f"write {name}:MAX_PER:N")
+    if (number or operator is Operator.MAX_PER) and not re.fullmatch(r"[1-9][0-9]{0,5}", number):
+        raise resource_text.invalid("constraint", text, "needs a number from 1 to 999999", f"write {name}:{operator}:2")
+    return Constraint(_checked_name(text, name), operator, number)
+
+
+def _checked_name(text: str, name: str) -> str:
+    if problem := resource_text.name_error(name):
+        raise resource_text.invalid("constraint", text, f"names an attribute that {problem}", _FIX)
+    return name
+
+
+def _checked_pattern(text: str, pattern: str) -> str:
+    if len(pattern) > MAX_PATTERN_CHARS:
+        problem = f"has a regular expression longer than {MAX_PATTERN_CHARS} characters"
+        raise resource_text.invalid("constraint", text, problem, "shorten it")
+    try:
+        matcher(pattern)
+    except InvalidInput as problem:
+        fix = f"correct it: {problem}"
+        raise resource_text.invalid("constraint", text, "has a bad regular expression", fix) from problem
+    return pattern
+
+
+def _canonical(name: str, value: str) -> str:
+    """`value` in the canonical text form of an attribute."""
+    read = resource_text.parse_attribute(name, value)
+    return Attribute(name, read.text, read.scalar, read.ranges).value

@@ -1,0 +1,93 @@
+"""The program of a scheduler process, which a master's `schedulers` port starts."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import resource
+import signal
+import sys
+import time
+from pathlib import Path
+
+import msgspec
+
+from ...features.jobs.hosting.runner import SchedulerRunner
+from ...features.jobs.shell.cron_schedule import CronSchedule
+from ...features.jobs.shell.port import ProcessConfig
+from ...features.user_actors.supervisor import supervisor_of
+from ...runtime.logs import Log
+from ...runtime.loop import Runtime, RuntimeSettings
+from ...runtime.session import dialling
+from ...runtime.supervisor import Supervisor
+from ...transport.security import Keys
+
+NICENESS = 2
+"""Added to the master's niceness, so that the master gets more of a contended processor."""
+MAX_DATA_BYTES = 2 << 30
+"""The memory limit of a process (RLIMIT_DATA)."""
+OOM_SCORE_ADJ = 1_000
+"""If the host runs out of memory, the kernel kills scheduler processes before their master."""
+WATCHDOG_S = 120
+"""SIGALRM ends a process whose loop is blocked this long. Normally its master, if alive, has killed it before."""
+CLOCK_STEP_S = 5.0
+"""A larger step of the wall clock, or a suspension of the host, restarts a process that runs cron jobs."""
+
+
+def _follow_wall_clock(runtime: Runtime, offset_s: float) -> None:
+    """Stop the runtime if the wall clock has jumped. Actors read that clock only at the start of their process."""
+    if abs(time.time() - time.monotonic() - offset_s) > CLOCK_STEP_S:
+        runtime.log.event("warning", "clock_stepped", {"text": "the wall clock has jumped; restarting cron schedulers"})
+        runtime.request_stop()
+    else:
+        asyncio.get_running_loop().call_later(CLOCK_STEP_S, _follow_wall_clock, runtime, offset_s)
+
+
+def _reset_watchdog() -> None:
+    signal.alarm(WATCHDOG_S)
+    asyncio.get_running_loop().call_later(WATCHDOG_S / 4, _reset_watchdog)
+
+
+async def _run(config: ProcessConfig, log: Log) -> None:
+    published = Path(config.published) if config.published else None
+    transport = dialling(None if config.keys is None else Keys(*config.keys, published=published), log)
+
+    # A failed runner ends the process: a restarted one would not know which schedulers run.
+    settings = RuntimeSettings(slow_handler_ms=1_000)
+    runtime = Runtime(transport=transport, log=log, supervisor=Supervisor(intensity=0), settings=settings)
+    runtime.spawn(
+        "runner",
+        lambda: SchedulerRunner(config.master, config.token, CronSchedule, {"actors": supervisor_of}),
+        restart="permanent",
+    )
+    async with runtime:
+        asyncio.get_running_loop().add_reader(sys.stdin, runtime.request_stop)
+        _reset_watchdog()
+        if config.kind == "cron":
+            _follow_wall_clock(runtime, time.time() - time.monotonic())
+        await runtime.wait()
+
+
+def main() -> None:
+    """Run schedulers until standard input closes."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C in the master's terminal is for the master
+    os.nice(NICENESS)
+    soft_bytes, hard_bytes = resource.getrlimit(resource.RLIMIT_DATA)
+    if not 0 <= soft_bytes <= MAX_DATA_BYTES:
+        resource.setrlimit(resource.RLIMIT_DATA, (MAX_DATA_BYTES, hard_bytes))
+    config = msgspec.json.decode(sys.stdin.buffer.readline(), type=ProcessConfig)
+    log = Log(json=config.log_json, level="warning")
+    try:
+        Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORE_ADJ), encoding="ascii")
+    except OSError as error:
+        log.event("warning", "oom_score_not_set", {"text": str(error)})
+    gc.freeze()
+    try:
+        asyncio.run(_run(config, log))
+    finally:
+        log.close()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,1 +1,0 @@
-"""Runs users' actors (actors/user_actors) for real: `Cluster` across hosts, `InProcessCluster`, and the worker."""

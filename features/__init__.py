@@ -1,0 +1,17 @@
+"""Features: what plugs into the kernel, one folder each. The kernel imports none of them.
+
+A feature is pure, like `actors/`, except for its `shell/`. It may import the features above it in this list:
+
+    gateway       the HTTP server, and a copy of the leader's state to answer from
+    jobs          batches, services and cron jobs
+    history       ended tasks and usage, in SQLite
+    page          the web page
+    mesos_api     Apache Mesos' HTTP APIs and native drivers
+    calls         `ClusterExecutor`: Python functions
+    user_actors   `Actor`: users' own actors
+    commands      `Commands`: single commands as futures
+    dns           names of services
+
+`extensions.py` lists what features add to a master.
+A feature's messages are in `protocol/messages/`, its commands in `apps/cli/`, its invariants in `simulation/checks/`.
+"""

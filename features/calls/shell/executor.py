@@ -1,0 +1,247 @@
+"""`ClusterExecutor`: Python callables on the cluster, behind the interface of `concurrent.futures`.
+
+The scheduler runs in a thread with a loop of its own; `submit` may be called from any thread. Functions and arguments
+are pickled by the caller, results by the worker; in between they are opaque bytes. Like any pickle, a result can run
+code when it is unpickled: use it only with a cluster whose agents you trust with your account.
+"""
+
+from __future__ import annotations
+
+import itertools
+import sys
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Executor
+from functools import partial
+from pathlib import Path
+from types import TracebackType
+from typing import Any, ParamSpec, TypeVar
+
+import msgspec
+
+from ....protocol import environment
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import ExecutorId
+from ....protocol.messages.values import Command, ExecutorInfo
+from ....protocol.resources.bundle import Resources
+from ....protocol.validation.secrets import secrets_error
+from ....runtime.config_values import name_of
+from ....runtime.credentials import Masters, credentials, given_key_dir
+from ....runtime.logs import Log
+from ....runtime.session import run
+from ....transport.lane import LaneDialer
+from ....transport.security import user_key_dir
+from ..lane.frames import MAX_FRAME_BYTES
+from .content import CallContent
+from .framework import CallableFramework
+from .futures import TERMINATION_GRACE_S, CallFuture, Calls
+from .pickling import FunctionCache, PickledFunction, apply_to_chunk, check_size
+from .results import RemoteError, RemoteTraceback, WorkerLost
+from .wire import WorkerSettings
+
+__all__ = ["CallFuture", "ClusterExecutor", "RemoteError", "RemoteTraceback", "WorkerLost"]
+
+MAX_PENDING = 10_000
+"""Limit on unfinished calls, at which `submit` blocks."""
+WORKER_MEM_MB = 64
+"""A worker's memory overhead: a Python interpreter with our transport and cloudpickle."""
+
+P = ParamSpec("P")
+R = TypeVar("R")
+_Pickle = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
+"""Pickles a call of one function with these arguments."""
+
+
+class ClusterExecutor(Executor):
+    """Runs calls on the cluster's agents, each on `cpus` and `mem_mb`, at most `max_workers` at the same time.
+
+    Each call runs in its own process, which later calls reuse. The processes use the agent's interpreter, which must
+    have the same minor version as ours; `slots` of them share a worker, which saves memory. `retries`: how often a call
+    is retried if its process is lost; by default never, because the call may have had side effects. `max_pending` is
+    the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to the workers, which listen
+    on one of `lane_ports` (default: any free port); without it every call is a task. `secrets` names secrets of
+    the role, which calls find as files in MESOS_ACTOR_SECRETS. `masters`, `key_dir`, `insecure`,
+    `log` are the same as for `run`. Raises InvalidInput, ConfigError, SecurityError.
+    """
+
+    def __init__(
+        self,
+        masters: Masters = None,
+        *,
+        cpus: float = 1.0,
+        mem_mb: float = 256.0,
+        max_workers: int | None = None,
+        slots: int = 1,
+        retries: int = 0,
+        role: str = "*",
+        name: str = "ClusterExecutor",
+        max_pending: int = MAX_PENDING,
+        lane: bool = True,
+        lane_ports: range | None = None,
+        secrets: Sequence[str] = (),
+        key_dir: str | Path | None = None,
+        insecure: bool = False,
+        log: Log | None = None,
+    ) -> None:
+        #: Maximum concurrent calls. Named as in ProcessPoolExecutor, because some libraries read it.
+        self._max_workers = max_pending if max_workers is None else max_workers
+        bounds = (("slots", slots, 1), ("retries", retries, 0), ("max_pending", max_pending, 1))
+        for field, value, least in (*bounds, ("max_workers", self._max_workers, 1)):
+            if value < least:
+                raise InvalidInput(f"{field}: {value} is too small; give at least {least}")
+        if problem := secrets_error(secrets):
+            raise InvalidInput(f"secrets: {problem}")
+        ports = _checked_ports(lane, lane_ports)
+        dialer = LaneDialer(MAX_FRAME_BYTES) if lane else None
+        addresses, _ = credentials(masters, key_dir, insecure, log)  # raise errors here, not in a thread
+        settings = WorkerSettings(
+            (sys.version_info[0], sys.version_info[1]),
+            slots,
+            masters=",".join(map(name_of, addresses)),
+            key_dir="" if insecure else str((given_key_dir(key_dir) or user_key_dir()).absolute()),
+            lane_key=dialer.key if dialer else "",
+            lane_ports=(ports.start, ports.stop, ports.step),
+        )
+        worker = ExecutorInfo(
+            ExecutorId("calls"),
+            Command(("/bin/sh", "-c", _worker_command()), secrets=tuple(secrets)),
+            Resources.of(mem=WORKER_MEM_MB),
+            data=msgspec.msgpack.encode(settings),
+        )
+        self._functions = FunctionCache()
+        log = log or Log(level="warning")
+        self._calls = calls = Calls(max_pending, log)
+        share = Resources.of(cpus=cpus, mem=mem_mb)
+        framework = CallableFramework(
+            worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
+        )
+        framework.roles = (role,)
+        framework.name = name
+        framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled
+        framework.info()  # raises if the role is invalid
+        schedule = partial(_schedule, dialer, masters=addresses, key_dir=key_dir, insecure=insecure, log=log)
+        calls.start(framework, schedule, name)
+        # Close when the executor is garbage collected. Interpreter exit is handled separately, and earlier.
+        weakref.finalize(self, calls.close).atexit = False
+
+    def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[R]:
+        """Schedule `fn(*args, **kwargs)` on the cluster. Blocks while `max_pending` calls are unfinished.
+
+        Raises RuntimeError after `shutdown`, and BrokenExecutor if the scheduler has failed. Pickling errors, and
+        InvalidInput for a call that is too large, are set on the future.
+        """
+        return self._submit(partial(self._functions.call, fn), args, kwargs)
+
+    def _submit(self, function: _Pickle, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
+        try:
+            content = function(args, kwargs)
+            check_size(content.size_bytes)
+        except Exception as error:  # noqa: BLE001 - ProcessPoolExecutor, too, has it in the future
+            return self._calls.failed(error)
+        return self._calls.submit(content)
+
+    def map(
+        self,
+        fn: Callable[..., R],
+        *iterables: Iterable[Any],
+        timeout: float | None = None,
+        chunksize: int = 1,
+        buffersize: int | None = None,
+    ) -> Iterator[R]:
+        """Like `Executor.map` in Python 3.14. Each call handles `chunksize` items. With `buffersize`, only that many
+        calls are submitted ahead of the result being read, so `iterables` may be infinite."""
+        if chunksize < 1:
+            raise ValueError("chunksize must be >= 1.")
+        if buffersize is not None and not isinstance(buffersize, int):
+            raise TypeError("buffersize must be an integer or None")
+        if buffersize is not None and buffersize < 1:
+            raise ValueError("buffersize must be None or > 0")
+        end_s = None if timeout is None else time.monotonic() + timeout
+        items: Iterator[tuple[Any, ...]] = zip(*iterables, strict=False)
+        if chunksize == 1:
+            return self._ahead(fn, items, end_s, buffersize)
+        chunks = ((chunk,) for chunk in iter(lambda: list(itertools.islice(items, chunksize)), []))
+        return itertools.chain.from_iterable(self._ahead(partial(apply_to_chunk, fn), chunks, end_s, buffersize))
+
+    def _ahead(
+        self, fn: Callable[..., Any], items: Iterator[tuple[Any, ...]], end_s: float | None, buffersize: int | None
+    ) -> Iterator[Any]:
+        function = PickledFunction(fn, self._functions.modules).call
+        futures = deque(self._submit(function, args, {}) for args in itertools.islice(items, buffersize))
+        return _results(weakref.ref(self), function, items, futures, end_s)
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """Reject new calls, and stop the scheduler and its workers once all calls have finished. `wait` blocks until
+        then. `cancel_futures` cancels queued calls."""
+        self._calls.close(cancel_futures)
+        if wait and not self._calls.in_own_thread():
+            self._calls.join()
+
+    def terminate_workers(self) -> None:
+        """Cancel queued calls, send SIGTERM to running calls, and reject new ones. Does not block. A call that survives
+        SIGTERM is killed after a few seconds. (ProcessPoolExecutor has it since Python 3.14.)"""
+        self._calls.close(cancel=True, grace_s=TERMINATION_GRACE_S)
+
+    def kill_workers(self) -> None:
+        """As `terminate_workers`, with SIGKILL."""
+        self._calls.close(cancel=True, grace_s=0)
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Wait for all calls. Ctrl-C terminates them, as with ProcessPoolExecutor."""
+        if kind is not None and issubclass(kind, KeyboardInterrupt):
+            self.terminate_workers()
+        self.shutdown(wait=True)
+
+
+def _checked_ports(lane: bool, ports: range | None) -> range:
+    if ports is None:
+        return range(1)
+    if not lane:
+        raise InvalidInput(f"lane_ports: {ports!r} has no effect with lane=False; remove one of the two")
+    if not isinstance(ports, range) or not ports or not 0 < ports[0] <= ports[-1] < 1 << 16:
+        raise InvalidInput(f"lane_ports: {ports!r} is not a range of ports; give one such as range(7000, 7100)")
+    return ports
+
+
+def _schedule(dialer: LaneDialer | None, framework: CallableFramework, **options: Any) -> None:
+    try:
+        run(framework, **options)
+    finally:
+        if dialer is not None:
+            dialer.close()
+
+
+def _worker_command() -> str:
+    """Return the command that starts a worker, using the agent's interpreter if the agent names one."""
+    return f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.call_worker'
+
+
+def _results(
+    executor: weakref.ref[ClusterExecutor],
+    function: _Pickle,
+    items: Iterator[tuple[Any, ...]],
+    futures: deque[CallFuture[Any]],
+    end_s: float | None,
+) -> Iterator[Any]:
+    """Yield results in order, submitting one more call for each. Closing the iterator cancels the rest."""
+    try:
+        while futures:
+            submitter = executor()
+            if submitter is not None and (args := next(items, None)) is not None:
+                futures.append(submitter._submit(function, args, {}))
+            del submitter
+            future = futures.popleft()
+            try:
+                result = future.result(None if end_s is None else end_s - time.monotonic())
+            finally:
+                future.cancel()
+                del future
+            yield result
+            del result
+    finally:
+        for future in futures:
+            future.cancel()

@@ -1,0 +1,461 @@
+"""The scheduler behind `ClusterExecutor`: assigns calls to workers. Pure: calls and results are opaque bytes.
+
+A worker is a long-lived executor process of the agent's interpreter with a fixed number of slots. A call is one task
+until its worker's direct link is up; then the worker's tasks are leases, which run many calls each (leases.py).
+A call that never started is given to another worker; one whose worker died is retried only `retries` times, because it
+may have had side effects. Results arrive in the terminal update, or, above `INLINE_RESULT_BYTES`, in a file of the
+worker's sandbox, which is read from the agent piece by piece.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
+from ....protocol.ids import AgentId, ExecutorId
+from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
+from ....protocol.messages.clients import QueryResult
+from ....protocol.messages.containers import FileData
+from ....protocol.messages.hosts import InverseOffer
+from ....protocol.messages.values import ExecutorInfo, Offer, Status, Task
+from ....protocol.ownership import EVICTORS
+from ....protocol.resources.bundle import Resources
+from ....protocol.task_state import TERMINAL, TaskState
+from ..lane.frames import MAX_WINDOW_CALLS, Reply
+from .content import CallContent
+from .leases import Leases
+from .links import TICK_S, Dialer, Links, Received
+from .loans import Borrower, Returned
+from .reads import MAX_READ_ATTEMPTS, PIECE_BYTES, READ, READ_RETRY_S, CallReads
+from .state import Call, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
+from .waits import WAITS, CallWaits
+from .wire import (
+    ADDRESS,
+    BEGUN,
+    ENDED,
+    FAILURE,
+    FILE,
+    FORGET,
+    RELAYED,
+    VALUE,
+    WRONG_PYTHON,
+    FileNote,
+    LaneAddress,
+    Wanted,
+    begun_line,
+)
+from .workers import Workers
+
+MAX_STARTS = 10
+"""Maximum launches of a call that never starts. It then fails with the cluster's last error."""
+REFUSAL_WAIT_S = 10.0
+"""How long calls wait for an agent with our Python version after another was refused."""
+BAD_AGENT_REFUSE_S = 3_600.0
+LOST_CALL_TIMER = "begun/"
+"""Prefix of the timer and request that check if a call started before its worker exited; the task id follows."""
+UNREACHABLE_TIMER = "unreachable/"
+"""Prefix of the timer that gives up an unreachable task; the task id follows."""
+UNREACHABLE_WAIT_S = 120.0
+"""How long calls wait for an unreachable agent. The master itself never ends the tasks of a dead host."""
+TICK = "tick"
+_REPLIES = msgspec.msgpack.Decoder(Reply)
+
+
+class Submitted(NamedTuple):
+    """Posted: run this call."""
+
+    number: int
+    content: CallContent
+
+
+class Cancelled(NamedTuple):
+    """Posted: drop this call if it is still queued."""
+
+    number: int
+
+
+class Closing(NamedTuple):
+    """Posted: no more calls follow; stop when all are done. `drop` discards queued calls. `grace_s` terminates running
+    calls, with SIGKILL after that time."""
+
+    drop: bool
+    grace_s: float | None = None
+
+
+class _LostCall(NamedTuple):
+    """A call whose worker exited. A file in the worker's sandbox shows whether the call had started."""
+
+    call: Call
+    status: Status
+    attempts: int
+
+
+class CallableFramework(Framework):
+    """Schedules calls on workers. `share` is the resources of one call; `worker` is the template for executors.
+    Without a `dialer` for the lane, every call is a task. For the `borrower`, see loans.py."""
+
+    failover_timeout_s = 60
+    """Lets calls survive a master restart or a short network partition."""
+    handles_drains = True
+    """A drain waits for running calls, which may not be safe to repeat. Leases expire by themselves."""
+    _slow_callback_s = 5.0
+    """One callback settles a whole batch, and runs the done-callbacks of all its futures."""
+
+    def __init__(
+        self,
+        worker: ExecutorInfo,
+        share: Resources,
+        slots: int,
+        retries: int,
+        submitter: Submitter,
+        max_workers: int = 1_000_000,
+        masters: str = "",
+        dialer: Dialer | None = None,
+        borrower: Borrower | None = None,
+    ) -> None:
+        self.share = share
+        self.submitter = submitter
+        self.retries = retries
+        self.claim = submitter.claim
+        self.settle = submitter.settle
+        self.max_workers = max_workers
+        #: Calls without a worker, the next one first, by number.
+        self.waiting: OrderedDict[int, Call] = OrderedDict()
+        #: Task id to call, for calls that a worker has.
+        self.launched: dict[str, Call] = {}
+        self.links = Links(self, dialer, submitter.tell)
+        self.workers = Workers(self, worker, slots, self.links)
+        self.leases = Leases(self, self, self.links, borrower)
+        #: Agent with a different Python version -> its error message.
+        self.refused: dict[AgentId, str] = {}
+        self.reads = CallReads(self)
+        self.waits = CallWaits(self, worker.resources + share, masters, submitter.tell)
+        self.closing = False
+        #: Whether calls that have not started are cancelled, and whether running calls were terminated.
+        self.dropping = self.terminated = False
+        self.ticking = False
+        #: Task id -> a lost call that may or may not have started.
+        self.lost_calls: dict[str, _LostCall] = {}
+        #: Task id -> status, for calls and leases whose latest state is UNREACHABLE.
+        self.unreachable_tasks: dict[str, Status] = {}
+        self.resting = False
+        #: Whether calls were left over from the last offer because one message holds no more.
+        self.cut_short = False
+        self.anything_ran = False
+
+    # -- calls come in ----------------------------------------------------------------------------------------------
+
+    def on_posted(self, value: Any) -> None:
+        if isinstance(value, Submitted):
+            self.waiting[value.number] = Call(value.number, value.content)
+            if self._posted and isinstance(self._posted[0], Submitted) and value.number % MAX_WINDOW_CALLS:
+                return  # collect a batch
+        elif isinstance(value, Received):
+            self.links.on_frame(value.worker)
+            self.leases.on_reply(value.worker, _REPLIES.decode(value.frame))
+        elif isinstance(value, Returned):
+            self.leases.on_returned(value)
+        elif isinstance(value, Cancelled):
+            self.waiting.pop(value.number, None)
+        elif isinstance(value, Closing):
+            self._close(value)
+        self._advance()
+
+    def _close(self, closing: Closing) -> None:
+        self.closing = True
+        self.leases.recall()
+        self.terminated = self.terminated or closing.grace_s is not None
+        if closing.drop:
+            self.dropping = True
+            calls = list(self.waiting.values())
+            self.waiting.clear()
+            self.take_back(calls)
+        if closing.grace_s is not None:
+            for task_id in (*self.launched, *self.leases.live):
+                self.kill(task_id, grace_s=closing.grace_s)
+
+    def _advance(self) -> None:
+        """Do the work that any event may have made possible. Must be the last action of a callback."""
+        self.leases.dispatch()
+        if not (self.waiting or self.launched or self.closing):
+            self.leases.lend()
+        self._wake_up()
+        self._rest_if_idle()
+        if not self.ticking and (self.workers or self.leases.live or self.leases.ended):
+            self.ticking = True
+            self.set_timer(TICK, TICK_S)
+        self.waits.see(bool(self.waiting) and not self.launched and not self.leases.live)
+        if self.closing and not (
+            self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.leases.busy()
+        ):
+            self.links.close_all()
+            self.stop()
+
+    def on_registered(self, framework_id: str) -> None:
+        self.resting = False
+        self._rest_if_idle()
+
+    def _wants(self) -> bool:
+        leases = self.leases
+        return len(self.waiting) > len(leases.imminent) and len(self.launched) + leases.count() < self.max_workers
+
+    def _wake_up(self) -> None:
+        if self.resting and self._wants():
+            self.resting = False
+            self.revive()
+
+    def _rest_if_idle(self) -> None:
+        """Suppress offers while no call is queued, so that other frameworks get them."""
+        if not self._wants() and not self.resting and self.connected:
+            self.resting = True
+            self.suppress()
+
+    # -- calls go out -----------------------------------------------------------------------------------------------
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            if offer.agent_id in self.refused:
+                self.decline(offer, BAD_AGENT_REFUSE_S)
+            else:
+                tasks = self._fill(offer)
+                # If calls did not fit into this message, ask for the remaining resources again at once.
+                self.accept(offer, tasks, refuse_s=0 if self.cut_short else DEFAULT_REFUSE_S)
+        self._advance()
+
+    def _fill(self, offer: Offer) -> list[Task]:
+        """As many waiting calls as fit: in free slots of the agent's workers first, then in new workers."""
+        tasks: list[Task] = []
+        free, room = offer.resources, MAX_TASKS_BYTES
+        self.cut_short = False
+        while self._wants():
+            worker, rest = self.workers.with_free_slot(offer.agent_id, free)
+            share = rest.take(self.share) if worker is not None else None
+            if worker is None or share is None:
+                break
+            call = next(iter(self.waiting.values()))
+            size = task_bytes(executor_task(call.next_id(), worker.info, share, call.content.data))
+            if tasks and (size > room or len(tasks) >= MAX_TASKS_PER_ACCEPT):
+                self.cut_short = True
+                break
+            if self.leases.can_serve(worker, call):
+                lease = self.leases.open(worker, call)
+                task_id, data = lease.task_id, lease.content.data
+            elif self._launch(call, worker):
+                task_id, data = call.task_id, call.content.data
+            else:
+                continue
+            free, room = rest - share, room - size
+            self.workers.occupy(worker, task_id)
+            tasks.append(executor_task(task_id, worker.info, share, data))
+        return tasks
+
+    def _launch(self, call: Call, worker: Worker) -> bool:
+        """Take a call from the queue to launch it as a task. Returns False if it was cancelled."""
+        del self.waiting[call.number]
+        if not self.claim(call.number, call.next_id()):
+            return False
+        call.task_id = call.next_id()
+        call.starts += 1
+        call.begun = False
+        call.worker = worker
+        self.launched[call.task_id] = call
+        return True
+
+    def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
+        self.workers.draining = {offer.agent_id for offer in offers if offer.draining}
+
+    def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
+        if data[:1] == ADDRESS:
+            if worker := self.workers.get(agent_id, executor_id):
+                self.links.on_address(worker, msgspec.msgpack.decode(data[1:], type=LaneAddress))
+        elif data[:1] == RELAYED:
+            reply = _REPLIES.decode(data[1:])
+            if (lease := self.leases.live.get(reply.task_id)) and lease.worker.info.executor_id == executor_id:
+                self.leases.on_reply(lease.worker, reply)
+                self._advance()
+        else:
+            wanted = msgspec.msgpack.decode(data, type=Wanted)
+            if task := self.launched.get(wanted.task_id) or self.leases.live.get(wanted.task_id):
+                for piece in task.content.answers(wanted):  # large, so they bypass the master
+                    self.message(agent_id, executor_id, piece, direct=True)
+
+    # -- results come home ------------------------------------------------------------------------------------------
+
+    def on_update(self, status: Status) -> None:
+        task_id = status.task_id
+        if status.state is not TaskState.UNREACHABLE:
+            if self.unreachable_tasks.pop(task_id, None):
+                self.cancel_timer(UNREACHABLE_TIMER + task_id)
+        elif task_id not in self.unreachable_tasks and (task_id in self.launched or task_id in self.leases.live):
+            self.unreachable_tasks[task_id] = status
+            self.set_timer(UNREACHABLE_TIMER + task_id, UNREACHABLE_WAIT_S)
+        self._apply_status(status, ended=status.state in TERMINAL or status.state is TaskState.UNKNOWN)
+
+    def _give_up_unreachable(self, task_id: str) -> None:
+        """Treat the task as lost, unless its worker still answers, or no master could report its agent's return."""
+        lease = self.leases.live.get(task_id)
+        worker = lease.worker if lease else self.launched[task_id].worker
+        if not self.connected or (worker is not None and self.links.is_up(worker)):
+            self.set_timer(UNREACHABLE_TIMER + task_id, UNREACHABLE_WAIT_S)
+        else:
+            self.kill(task_id)
+            self._apply_status(self.unreachable_tasks.pop(task_id), ended=True)
+
+    def _apply_status(self, status: Status, ended: bool) -> None:
+        if lease := self.leases.live.get(status.task_id):
+            if ended:
+                self.workers.vacate(lease.worker, status)
+                self.leases.on_ended(lease, status)
+            elif status.state is TaskState.RUNNING:
+                self.anything_ran = True
+                self.leases.on_running(lease, status)
+        elif call := self.launched.get(status.task_id):
+            call.begun = call.begun or status.state is TaskState.RUNNING
+            if ended and call.worker is not None:
+                del self.launched[status.task_id]
+                self.workers.vacate(call.worker, status)
+                self._end(call, status)
+        self._advance()
+
+    def _end(self, call: Call, status: Status) -> None:
+        kind = status.data[:1]
+        if kind in (VALUE, FAILURE):
+            self.anything_ran = True
+            self.settle(call.number, (status.data,), "")
+        elif kind == FILE:
+            self.anything_ran = True
+            self.fetch(call, call.worker, status)
+        elif kind == WRONG_PYTHON:
+            self._refuse_agent(call, status)
+        elif status.state is TaskState.ERROR:
+            self.settle(call.number, (), f"the cluster refused the call: {status.message or status.reason}")
+        elif never_arrived(call, status) and call.starts < MAX_STARTS:
+            self._again(call)
+        elif (status.state is TaskState.FAILED or is_forgotten(status)) and kind != ENDED and status.container_id:
+            self._ask_whether_begun(_LostCall(call, status, 0))
+        else:
+            self.lose(call, status)
+
+    def lose(self, call: Call, status: Status) -> None:
+        """Handle a lost call that may have started. Retry it if the submitter allows that; evictions do not count."""
+        evicted = status.killed_by in EVICTORS and self.retries > 0
+        if evicted or call.lost - call.evictions < self.retries:
+            call.lost += 1
+            call.evictions += evicted
+            self._again(call)
+        else:
+            self.settle(call.number, (), why_lost(status))
+
+    def take_back(self, calls: list[Call]) -> None:
+        """Queue calls that have not started again, or cancel them if the submitter has cancelled its queued calls."""
+        for call in reversed(calls):
+            if not call.lost:  # a call that is being retried has started before
+                self.submitter.unclaim(call.number, cancel=self.dropping)
+            if call.lost or not self.dropping:
+                self._again(call)
+
+    def _again(self, call: Call) -> None:
+        """Put the call at the front of the queue, or fail it if the submitter has terminated its calls."""
+        if self.terminated:
+            self.settle(call.number, (), "the workers were terminated")
+            return
+        self.waiting[call.number] = call
+        self.waiting.move_to_end(call.number, last=False)
+
+    def _refuse_agent(self, call: Call, status: Status) -> None:
+        """Stop using an agent whose Python cannot read our pickles. Other agents may still work."""
+        self.refused[status.agent_id] = status.data[1:].decode("utf-8", "replace")
+        self._again(call)
+        self.set_timer("refusal", REFUSAL_WAIT_S)
+
+    def on_executor_lost(
+        self, agent_id: AgentId, executor_id: ExecutorId, exit_status: int | None, signal: int | None
+    ) -> None:
+        """Send no more calls to this worker. Status updates report on its current calls."""
+        self.workers.remove(agent_id, executor_id)
+
+    # -- calls that perhaps never began -----------------------------------------------------------------------------
+
+    def _ask_whether_begun(self, lost: _LostCall) -> None:
+        """Check whether a lost call had started. A worker's sandbox remains for a while after it exits."""
+        status = lost.status
+        if lost.attempts >= MAX_READ_ATTEMPTS:
+            self._settle_lost_call(status.task_id, True)
+            return
+        self.lost_calls[status.task_id] = lost._replace(attempts=lost.attempts + 1)
+        self.read_file(status, BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
+        self.set_timer(f"{LOST_CALL_TIMER}{status.task_id}", READ_RETRY_S)
+
+    def _on_begun(self, file: FileData) -> None:
+        task_id = file.operation_id.removeprefix(LOST_CALL_TIMER)
+        if not file.error:
+            rebooted = file.boot_id.encode() not in file.data  # the file is never synced, so it may be stale
+            self._settle_lost_call(task_id, rebooted or begun_line(task_id) in file.data)
+        elif is_missing(file) and (lost := self.lost_calls.get(task_id)):
+            # No such file. The call is repeated only if nothing shows that its worker ever ran.
+            worker = lost.call.worker
+            self._settle_lost_call(task_id, not is_forgotten(lost.status) or bool(worker and worker.address))
+        # After any other error the timer asks again, a few times.
+
+    def _settle_lost_call(self, task_id: str, begun: bool) -> None:
+        lost = self.lost_calls.pop(task_id, None)
+        if lost is None:
+            return
+        self.cancel_timer(LOST_CALL_TIMER + task_id)
+        if begun or lost.call.starts >= MAX_STARTS:
+            self.lose(lost.call, lost.status)
+        else:
+            self._again(lost.call)
+        self._advance()
+
+    # -- long results -----------------------------------------------------------------------------------------------
+
+    def fetch(self, call: Call, worker: Worker | None, status: Status) -> None:
+        """Settle a call whose result is in the file that `status` names."""
+        note = msgspec.msgpack.decode(status.data[1:], type=FileNote)
+        if worker and worker.address and self.submitter.settle_from_file(call.number, worker.address, note):
+            self.message(status.agent_id, status.executor_id, FORGET + status.task_id.encode())
+        else:
+            self.reads.fetch(status, note, lambda pieces, error: self.settle(call.number, pieces, error))
+
+    def on_file(self, file: FileData) -> None:
+        if file.operation_id.startswith(LOST_CALL_TIMER):
+            self._on_begun(file)
+        elif file.operation_id in self.leases.ended:
+            self.leases.on_file(file)
+            self._advance()
+        else:
+            self.reads.on_file(file)
+            self._advance()
+
+    # -- time -------------------------------------------------------------------------------------------------------
+
+    def on_timer(self, name: str) -> None:
+        if name == "refusal" and not self.anything_ran and self.waiting and not (self.launched or self.leases.live):
+            text = "; ".join(f"agent {agent}: {said}" for agent, said in self.refused.items())
+            while self.waiting:
+                self.settle(self.waiting.popitem(last=False)[0], (), text)
+            self._advance()
+        elif name.startswith(LOST_CALL_TIMER):
+            lost = self.lost_calls.get(name.removeprefix(LOST_CALL_TIMER))
+            if lost is not None:
+                self._ask_whether_begun(lost)
+        elif name.startswith(UNREACHABLE_TIMER):
+            self._give_up_unreachable(name.removeprefix(UNREACHABLE_TIMER))
+        elif name.startswith(READ):
+            self.reads.on_timer(name)
+            self._advance()
+        elif name == TICK:
+            self.ticking = False
+            self.workers.on_tick(self.reads.busy())
+            self.leases.on_tick()
+            self._advance()
+        elif name == WAITS:
+            self.waits.on_timer()
+
+    def on_rows(self, result: QueryResult) -> None:
+        self.waits.on_agents(result.rows)

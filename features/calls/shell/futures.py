@@ -1,0 +1,332 @@
+"""Tracks the unfinished calls of a `ClusterExecutor`, shared by the submitting threads and the scheduler thread."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import mmap
+import os
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Callable, Sequence
+from concurrent.futures import BrokenExecutor, Future
+from concurrent.futures._base import PENDING, RUNNING
+from functools import partial
+from typing import Any, TypeVar
+
+from ....protocol.errors import LocalError
+from ....runtime.logs import Log
+from .content import CallContent
+from .framework import CallableFramework, Cancelled, Closing, Submitted
+from .local_channel import LocalChannel, result_file
+from .results import WorkerLost, opened
+from .wire import FileNote, LaneAddress
+
+TERMINATION_GRACE_S = 5.0
+"""From SIGTERM to SIGKILL for calls that the submitter ends."""
+OPENED_APART_BYTES = 1 << 20
+"""Larger results are unpickled in a separate thread, so that the scheduler keeps responding to its master."""
+MAX_MAPPED_RESULTS = 16
+"""Limit on result files of this host that are unpickled at the same time. Further ones are read through the agent."""
+
+MAX_PENDING_BYTES = 4 << 30
+"""Limit on the total pickled size of unfinished calls, at which `submit` blocks. A single call always fits."""
+YIELD_CALLS = 64
+"""`submit` releases the GIL each time that this many more calls are unfinished. Otherwise the scheduler would wait 5 ms
+for the GIL after each system call, and no call would start until a loop of submissions has ended."""
+
+R = TypeVar("R")
+
+
+class CallFuture(Future[R]):
+    """The future of a call. `task_id` is its latest task, or empty until the call is assigned to a worker."""
+
+    task_id: str = ""
+
+    def result(self, timeout: float | None = None) -> R:
+        """Like `Future.result`. Also raises an exception whose truth value is false, which older Pythons do not."""
+        try:
+            value = super().result(timeout)
+            if self._exception is not None:
+                raise self._exception
+            return value
+        finally:
+            del self  # the exception's traceback must not refer to its future
+
+    def _set_waiting(self) -> None:
+        """Undo `set_running_or_notify_cancel`, for which `Future` has no method."""
+        with self._condition:
+            if self._state == RUNNING:
+                self._state, self.task_id = PENDING, ""
+
+
+class _Room:
+    """Bounds the unfinished calls, in number and in bytes."""
+
+    def __init__(self, max_calls: int) -> None:
+        self._max_calls = max_calls
+        self._calls = 0
+        self._size_bytes = 0
+        self._lock = threading.RLock()  # entered directly, which is faster than through the condition
+        self._changed = threading.Condition(self._lock)
+
+    def take(self, size_bytes: int, wait: bool) -> bool:
+        """Reserve capacity for one call. Without `wait`, return False if there is none."""
+        with self._lock:
+            while self._calls >= self._max_calls or (self._calls and self._size_bytes + size_bytes > MAX_PENDING_BYTES):
+                if not wait:
+                    return False
+                self._changed.wait()
+            self._calls += 1
+            self._size_bytes += size_bytes
+            return True
+
+    def leave(self, size_bytes: int) -> None:
+        with self._lock:
+            self._calls -= 1
+            self._size_bytes -= size_bytes
+            self._changed.notify_all()
+
+
+class Calls:
+    """The unfinished calls and their scheduler thread, which calls `run(framework)` until the framework ends."""
+
+    def __init__(self, max_pending: int, log: Log) -> None:
+        self._log = log
+        self.framework: CallableFramework
+        self._room = _Room(max_pending)
+        #: Reentrant, because the garbage collector may call `close` at any point in any thread.
+        self._lock = threading.RLock()
+        self._numbers = itertools.count()
+        #: Call number -> future, for unfinished calls.
+        self._futures: dict[int, CallFuture[Any]] = {}
+        self._shut = False
+        self._broken: BaseException | None = None
+        #: Call number -> the thread that unpickles its result.
+        self._opening: dict[int, threading.Thread] = {}
+        self._ended = threading.Event()
+        self.thread: threading.Thread
+        self.channel = LocalChannel(lambda returned: self.framework._post_beyond_limit(returned), self.settle)
+
+    def start(self, framework: CallableFramework, run: Callable[[CallableFramework], object], name: str) -> None:
+        """Run the scheduler in a thread. The interpreter waits for all calls before it exits."""
+        self.framework = framework
+
+        def run_to_end() -> None:
+            try:
+                self._run(run)
+            finally:
+                self._ended.set()
+
+        self.thread = threading.Thread(target=run_to_end, name=name)
+        self.thread.start()
+        _ends_with_the_interpreter(self)
+
+    def join(self) -> None:
+        """Wait for the scheduler's end. Before Python 3.13, a `Thread.join` that Ctrl-C interrupts marks the thread as
+        ended, and the interpreter would exit without terminating the workers."""
+        if self.thread.is_alive():  # it is not after a fork
+            self._ended.wait()
+        self.thread.join()
+
+    # -- for submitters ---------------------------------------------------------------------------------------------
+
+    def submit(self, content: CallContent) -> CallFuture[Any]:
+        """Waits while there are too many unfinished calls. Raises RuntimeError after `close`, and BrokenExecutor when
+        the scheduler has failed."""
+        size_bytes = content.size_bytes
+        if not (self._room.take(size_bytes, wait=False) or self._room.take(size_bytes, wait=not self._is_needed())):
+            raise RuntimeError("too many calls are unfinished, and a done-callback cannot wait for them")
+        future: CallFuture[Any] = CallFuture()
+        try:
+            with self._lock:
+                self._check_open()
+                number = next(self._numbers)
+                # A call that went ahead of unfinished ones could start before them.
+                if not self._futures and (task_id := self.channel.send(number, content)):
+                    future._state, future.task_id = RUNNING, task_id
+                else:
+                    self._post(Submitted(number, content))
+                self._futures[number] = future
+        except BaseException:
+            self._room.leave(size_bytes)
+            raise
+        future.add_done_callback(partial(self._forget, number, size_bytes))
+        if len(self._futures) % YIELD_CALLS == YIELD_CALLS - 1:
+            time.sleep(0)
+        return future
+
+    def _post(self, submitted: Submitted) -> None:
+        try:
+            self.framework.post(submitted)
+        except LocalError:
+            if not self.framework._over:
+                raise  # otherwise `_run` is about to set the error on all futures
+
+    def failed(self, error: Exception) -> CallFuture[Any]:
+        """Return a failed future for a call that cannot be sent. Raises the same errors as `submit`."""
+        with self._lock:
+            self._check_open()
+        future: CallFuture[Any] = CallFuture()
+        future.set_exception(error)
+        return future
+
+    def close(self, cancel: bool = False, grace_s: float | None = None) -> None:
+        """Reject new calls and stop once all have finished. `cancel` cancels queued calls. If `grace_s` is given,
+        running calls get SIGTERM, and SIGKILL after that time."""
+        with self._lock:
+            first, self._shut = not self._shut, True
+            futures = list(self._futures.values())
+        if cancel:
+            for future in futures:
+                future.cancel()
+        if first or cancel:
+            self.framework._post_beyond_limit(Closing(cancel, grace_s))
+
+    def in_own_thread(self) -> bool:
+        """Whether the caller is in a thread that runs done-callbacks, and so cannot wait for the scheduler's end."""
+        return self._is_needed() or threading.current_thread() in self._opening.copy().values()
+
+    def _is_needed(self) -> bool:
+        """Whether other calls cannot finish while the caller's thread waits."""
+        return threading.current_thread() in (self.thread, *self.channel.threads)
+
+    def _check_open(self) -> None:
+        if self._shut:
+            raise RuntimeError("cannot schedule new futures after shutdown")
+        if self._broken is not None:
+            raise BrokenExecutor(f"the scheduler failed: {self._broken}") from self._broken
+        if not self.thread.is_alive():
+            raise BrokenExecutor(
+                "the scheduler does not run in this process; make an executor after the fork, not before"
+            )
+
+    def _forget(self, number: int, size_bytes: int, future: Future[Any]) -> None:
+        cancelled = future.cancelled()
+        with self._lock:
+            if self._futures.pop(number, None) is not None and cancelled:
+                future.set_running_or_notify_cancel()  # notifies wait() and as_completed() at once
+        self._room.leave(size_bytes)
+        if cancelled:
+            with contextlib.suppress(LocalError):  # the run is over or busy; `claim` also refuses a cancelled call
+                self.framework.post(Cancelled(number))
+
+    # -- in the scheduler's thread ----------------------------------------------------------------------------------
+
+    def _run(self, run: Callable[[CallableFramework], object]) -> None:
+        broken: BaseException = RuntimeError("the scheduler has stopped")
+        try:
+            run(self.framework)
+        except BaseException as error:  # noqa: BLE001 - whatever it was, every waiting caller has to be told
+            broken = error
+        self.channel.close()
+        with self._lock:
+            self._broken = broken
+            opening = dict(self._opening)
+            numbers = [number for number in self._futures if number not in opening]
+        for number in numbers:
+            if future := self._running(number):
+                failed = BrokenExecutor(f"the scheduler failed: {broken}")
+                failed.__cause__ = broken
+                self._complete(future, None, failed)
+        for thread in opening.values():
+            thread.join()
+
+    def claim(self, number: int, task_id: str) -> bool:
+        """The call is about to be given to a worker as this task; False: it was cancelled."""
+        future = self._running(number)
+        if future is None:
+            return False
+        future.task_id = task_id
+        return True
+
+    def unclaim(self, number: int, cancel: bool) -> None:
+        """See `Submitter` in state.py."""
+        with self._lock:
+            future = self._futures.get(number)
+        if future is not None:
+            future._set_waiting()
+            if cancel:
+                future.cancel()
+
+    def _running(self, number: int) -> CallFuture[Any] | None:
+        """Mark the future as running and return it, or None if it is cancelled or done. Uses the lock, because a
+        cancellation may be notified only once, and `_forget` does so in another thread."""
+        with self._lock:
+            future = self._futures.get(number)
+            if future is None or future._state == RUNNING or future.set_running_or_notify_cancel():
+                return future
+            del self._futures[number]
+            return None
+
+    def tell(self, text: str) -> None:
+        """Show a one-line message to the user."""
+        self._log.event("warning", "calls_wait", {"text": text})
+
+    def settle(self, number: int, result: Sequence[bytes | memoryview], error: str) -> None:
+        """Complete a call; see `Submitter` in state.py."""
+        future = self._running(number)
+        if future is None:
+            return
+        if error:
+            self._complete(future, None, WorkerLost(error))
+        elif sum(map(len, result)) <= OPENED_APART_BYTES:
+            self._complete(future, *opened(result))
+        else:
+            thread = threading.Thread(target=self._open, args=(number, future, result), name=f"result-{number}")
+            self._opening[number] = thread
+            thread.start()
+
+    def settle_from_file(self, number: int, address: LaneAddress, note: FileNote) -> bool:
+        """See `Submitter` in state.py."""
+        content = _mapped(address, note) if len(self._opening) < MAX_MAPPED_RESULTS else None
+        if content is not None:
+            self.settle(number, (content,), "")
+        return content is not None
+
+    def _complete(self, future: Future[Any], value: Any, error: BaseException | None) -> None:
+        try:
+            if error is None:
+                future.set_result(value)
+            else:
+                future.set_exception(error)
+        except BaseException as raised:  # noqa: BLE001 - Future logs a callback's Exception, but not its SystemExit
+            self._log.event("error", "done_callback_failed", {"error": repr(raised)})
+
+    def _open(self, number: int, future: Future[Any], result: Sequence[bytes | memoryview]) -> None:
+        self._complete(future, *opened(result))
+        with self._lock:
+            del self._opening[number]
+
+
+def _mapped(address: LaneAddress, note: FileNote) -> memoryview | None:
+    """Map a worker's result file into memory. Returns None if only its agent can read it."""
+    name = note.path.rpartition("/")[2]
+    with contextlib.suppress(OSError, ValueError), result_file(address, name, os.O_RDONLY | os.O_NONBLOCK) as file:
+        return memoryview(mmap.mmap(file, note.size_bytes, access=mmap.ACCESS_READ))
+    return None
+
+
+# -- the end of the interpreter ---------------------------------------------------------------------------------------
+
+_running: weakref.WeakSet[Calls] = weakref.WeakSet()
+_watch: list[threading.Thread] = []
+
+
+def _ends_with_the_interpreter(calls: Calls) -> None:
+    """Finish submitted calls even if the script exits without `shutdown`, as ProcessPoolExecutor does."""
+    _running.add(calls)
+    if not _watch or not _watch[0].is_alive():  # the thread does not survive a fork
+        _watch[:] = [threading.Thread(target=_close_at_the_end, name="ClusterExecutor-exit")]
+        _watch[0].start()
+
+
+def _close_at_the_end() -> None:
+    """Close all executors at exit. After Ctrl-C, terminate their calls, as with ProcessPoolExecutor."""
+    threading.main_thread().join()
+    at_prompt = hasattr(sys, "ps1")  # an interactive session also remembers an earlier Ctrl-C
+    interrupted = getattr(sys, "last_type", None) is KeyboardInterrupt and not at_prompt
+    for calls in list(_running):
+        calls.close(cancel=interrupted, grace_s=TERMINATION_GRACE_S if interrupted else None)

@@ -1,0 +1,173 @@
+"""Pickles calls for `ClusterExecutor`, and reuses the pickle of a function that has not changed."""
+
+from __future__ import annotations
+
+import io
+import pickle
+import sys
+import time
+from collections import ChainMap
+from collections.abc import Callable
+from functools import lru_cache, partial
+from types import CodeType, FunctionType
+from typing import Any, NamedTuple, TypeVar
+
+import cloudpickle
+
+from ....protocol.errors import InvalidInput
+from .content import CallContent, Content
+from .modules import OwnModules
+from .snapshot import SCALARS, Snapshot
+from .wire import MAX_CALL_BYTES
+
+MAX_PLAIN_BYTES = 64 << 10
+"""Limit on arguments that are pickled apart from their function."""
+MAX_CACHED_CODE = 256
+"""Limit on code objects whose reduced form is kept."""
+MAX_CACHED_FUNCTIONS = 32
+"""Limit on functions whose pickle is kept. A full cache is emptied."""
+MAX_CACHED_BYTES = 128 << 10
+"""Limit on the size of a call whose function is kept, because the cache keeps the function's variables alive."""
+CACHE_S = 0.1
+"""A cached function is pickled again after this time, which also notices edits of the submitter's source files."""
+
+R = TypeVar("R")
+
+
+class _Cached(NamedTuple):
+    content: CallContent
+    snapshot: Snapshot
+    modules: int
+    """The number of imported modules. An import may add submodules to the pickle, and files to the archive."""
+    expires_s: float
+
+
+class FunctionCache:
+    """Pickles the calls of `submit`. Each call gets the function's state at that moment. Thread-safe."""
+
+    def __init__(self) -> None:
+        self.modules = OwnModules()
+        #: By the function's id, which stays unique because the snapshot refers to the function.
+        self._cached: dict[int, _Cached] = {}
+
+    def call(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
+        """Pickle a call. Raises pickling errors, InvalidInput and OSError."""
+        if arguments := _plain_arguments(args, kwargs):
+            return self._without_arguments(function).with_arguments(arguments)
+        return _content(function, args, kwargs, self.modules)
+
+    def _without_arguments(self, function: Callable[..., Any]) -> CallContent:
+        cached, now_s, modules = self._cached.get(id(function)), time.monotonic(), len(sys.modules)
+        if cached and now_s < cached.expires_s and cached.modules == modules and cached.snapshot.is_current():
+            return cached.content
+        snapshot = Snapshot(function)
+        content = _content(function, (), {}, self.modules)
+        if content.size_bytes <= MAX_CACHED_BYTES and snapshot.is_current():
+            if len(self._cached) >= MAX_CACHED_FUNCTIONS:
+                self._cached.clear()
+            self._cached[id(function)] = _Cached(content, snapshot, modules, now_s + CACHE_S)
+        return content
+
+
+class PickledFunction:
+    """Pickles the calls of one `map`. Calls with plain arguments share the first pickle of the function."""
+
+    def __init__(self, function: Callable[..., Any], modules: OwnModules) -> None:
+        self._function = function
+        self._modules = modules
+        self._shared: CallContent | None = None
+
+    def call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
+        """Pickle a call. Raises pickling errors, InvalidInput and OSError."""
+        if arguments := _plain_arguments(args, kwargs):
+            self._shared = self._shared or _content(self._function, (), {}, self._modules)
+            return self._shared.with_arguments(arguments)
+        return _content(self._function, args, kwargs, self._modules)
+
+
+def _plain_arguments(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+    """Pickle short scalar arguments. Returns b"" for others, which may share objects with their function."""
+    values = (*args, *kwargs, *kwargs.values()) if kwargs else args
+    if SCALARS.issuperset(map(type, values)) and sum(map(sys.getsizeof, values)) <= MAX_PLAIN_BYTES:
+        return pickle.dumps((args, kwargs), 5)
+    return b""
+
+
+def _content(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any], modules: OwnModules) -> CallContent:
+    return CallContent(_pickled((function, args, kwargs)), *modules.archive(), _name(function))
+
+
+def _name(function: Any) -> str:
+    """Return the name under which a function's duration is estimated. The line number distinguishes lambdas."""
+    if isinstance(function, partial):
+        return f"chunk of {_name(function.args[0])}" if function.func is apply_to_chunk else _name(function.func)
+    if isinstance(function, FunctionType):
+        return f"{function.__qualname__}:{function.__code__.co_firstlineno}"
+    return str(getattr(function, "__qualname__", type(function)))
+
+
+_REDUCERS: Any = cloudpickle.Pickler.dispatch_table
+
+
+def _code(code: CodeType) -> tuple[Any, ...]:
+    """Reduce a code object as cloudpickle does, but keep the file name for tracebacks."""
+    return _reduced_code(code, id(code))
+
+
+@lru_cache(MAX_CACHED_CODE)
+def _reduced_code(code: CodeType, _identity: int) -> tuple[Any, ...]:
+    """The identity is part of the key, because code objects from different files can be equal."""
+    make, parts = _REDUCERS[CodeType](code)
+    return make, tuple(code.co_filename if part == "<dynamic-code>" else part for part in parts)
+
+
+class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """cloudpickle's pickler, which here also keeps the file names of code."""
+
+    dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
+
+    def reducer_override(self, obj: Any) -> Any:
+        # Every function that is pickled by value refers to several of cloudpickle's own, which the workers have.
+        # Looking them up would be a large part of the cost of `submit`.
+        if type(obj) is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
+            return NotImplemented
+        return super().reducer_override(obj)
+
+
+class _Pieces(io.RawIOBase):
+    """Collects a pickle. Large `bytes` objects are referenced, not copied."""
+
+    def __init__(self) -> None:
+        self.pieces: list[bytes] = []
+        self._size_bytes = 0
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any) -> int:
+        piece = bytes(data)
+        self._size_bytes += len(piece)
+        check_size(self._size_bytes)
+        self.pieces.append(piece)
+        return len(piece)
+
+
+def check_size(size_bytes: int) -> None:
+    """Raise InvalidInput if a call of this size cannot be sent."""
+    if size_bytes > MAX_CALL_BYTES:
+        raise InvalidInput(
+            f"the call is longer than {MAX_CALL_BYTES} bytes, which is the most that can be sent; "
+            "put larger arguments into files that the agents can read"
+        )
+
+
+def _pickled(call: Any) -> Content:
+    """Pickle a call. Raises pickling errors and InvalidInput."""
+    file = _Pieces()
+    CallPickler(file, protocol=5).dump(call)
+    return Content(file.pieces)
+
+
+def apply_to_chunk(fn: Callable[..., R], chunk: list[tuple[Any, ...]]) -> list[R]:
+    """Return the result of `fn` for each tuple of arguments. Runs in the worker."""
+    return [fn(*items) for items in chunk]

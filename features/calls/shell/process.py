@@ -1,0 +1,248 @@
+"""The process in which a worker's slot runs its calls, one after another.
+
+Started by the worker as `python -m mesos_actor.features.calls.shell.process FD`, where FD is a connection of
+`multiprocessing`. Calls run in the main thread, without a loop or a signal handler of ours beside them, so that
+signals, `os.fork`, `multiprocessing` and asyncio work in them as they do in the workers of ProcessPoolExecutor.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import multiprocessing.reduction
+import os
+import pickle
+import select
+import socket
+import sys
+import time
+from collections.abc import Iterator
+from multiprocessing.connection import Connection
+from pathlib import Path
+from types import FunctionType
+from typing import Any, BinaryIO
+
+import cloudpickle
+import msgspec
+
+from ..lane.frames import STARTED, Payload, entry_end
+from .files import call_path
+from .framing import framed, read_framed
+from .results import raised, returned, short_result
+from .wire import (
+    BEGUN,
+    BEGUN_LINE_BYTES,
+    RELEASED,
+    RESULTS,
+    CallData,
+    WorkerSettings,
+    begun_line,
+    channel_name,
+    result_name,
+)
+
+_CALLS = msgspec.msgpack.Decoder(CallData)
+_BATCHES = msgspec.msgpack.Decoder(list[Payload])
+_LOCAL_CALLS = msgspec.msgpack.Decoder(tuple[int, bytes, bytes])
+
+
+class Setup(msgspec.Struct, frozen=True):
+    """The first message of the worker."""
+
+    sandbox: str
+    slot: int
+    settings: WorkerSettings
+    worker_pid: int
+
+
+def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) -> tuple[bytes, str]:
+    """Run a task's call. Returns its encoded result and a summary of its exception, empty if there was none."""
+    call = _CALLS.decode(data)
+    source = call_path(sandbox, task_id) if call.size_bytes else call.pickled
+    return _outcome(source, call.arguments, str(sandbox / RESULTS / Path(task_id).name), settings)
+
+
+def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
+    try:
+        # Unpickled for every call, so that no call sees the changes of another in the function's state.
+        function, args, kwargs = _opened(source)
+        if arguments:
+            args, kwargs = _opened(arguments)
+        value = function(*args, **kwargs)
+        return short_result(value, settings) or returned(value, Path(path), settings), ""
+    except BaseException as error:  # noqa: BLE001 - also SystemExit: the call's end is not the process's
+        return raised(error, Path(path), settings)
+
+
+def _opened(source: bytes | Path) -> Any:
+    """Unpickle the submitter's data, which may run arbitrary code. A file is deleted."""
+    if isinstance(source, bytes):
+        return pickle.loads(source)  # noqa: S301
+    with source.open("rb") as file:
+        source.unlink()
+        return pickle.load(file)  # noqa: S301
+
+
+def serve(connection: Connection) -> None:
+    """Run calls until the worker has no more."""
+    setup = msgspec.msgpack.decode(connection.recv_bytes(), type=Setup)
+    sandbox = Path(setup.sandbox)
+    begun = os.open(sandbox / BEGUN, os.O_WRONLY)
+    os.register_at_fork(after_in_child=connection.close)
+    local = _LocalServer(f"{setup.sandbox}/{RESULTS}/", setup.settings)
+    os.register_at_fork(after_in_child=local.close)  # a child's copy would hide that a call was never read
+    own_pid = os.getpid()
+    for task_id, data in _calls(connection):
+        os.pwrite(begun, begun_line(task_id), setup.slot * BEGUN_LINE_BYTES)
+        if _CALLS.decode(data).lease:
+            _serve_lease(task_id, setup, local, *(_descriptor(connection) for _ in range(3)))
+            result, line = RELEASED, ""
+        else:
+            result, line = outcome(task_id, data, sandbox, setup.settings)
+        del data
+        _after_call(own_pid)
+        connection.send_bytes(line.encode(errors="replace"))
+        connection.send_bytes(result)
+
+
+def _after_call(own_pid: int) -> None:
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError, AttributeError):  # the call closed or replaced it
+            stream.flush()
+    if os.getpid() != own_pid:
+        os._exit(0)  # this is a child that the call forked
+
+
+def _descriptor(connection: Connection) -> int:
+    """Receive a file descriptor from the worker."""
+    with socket.socket(fileno=os.dup(connection.fileno())) as source:
+        source.setblocking(True)  # an earlier call may have set a default timeout for sockets
+        _, (number,), _, _ = socket.recv_fds(source, 1, 1)
+    os.set_inheritable(number, False)
+    return number
+
+
+def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: int) -> None:
+    """Run a lease's calls until the worker ends it. `LeaseRunner` in lane_server.py describes the descriptors."""
+    results, own_pid, pickled = f"{setup.sandbox}/{RESULTS}/", os.getpid(), b""
+    with (
+        open(descriptors[0], "rb", buffering=0) as channel,
+        open(descriptors[1], "rb", buffering=0) as permits,
+        open(descriptors[2], "ab") as journal,
+        contextlib.closing(local),
+    ):
+        local.listen(channel_name(task_id))
+        for number, (function, arguments) in enumerate(_permitted_calls(channel.fileno(), permits, journal, local)):
+            journal.write(STARTED)
+            journal.flush()
+            if os.getppid() != setup.worker_pid:
+                os._exit(1)  # the client may have read the journal already, and given this call to another worker
+            began_ns = time.perf_counter_ns()
+            pickled = _CALLS.decode(function).pickled if function else pickled
+            result, _ = _outcome(pickled, arguments, results + result_name(task_id, number), setup.settings)
+            _after_call(own_pid)
+            # Flushed with the next call's start, or at the end of the batch.
+            journal.write(entry_end(result, (time.perf_counter_ns() - began_ns) // 1_000))
+
+
+def _permitted_calls(channel: int, permits: BinaryIO, journal: BinaryIO, local: _LocalServer) -> Iterator[Payload]:
+    while True:
+        journal.flush()
+        os.write(channel, b".")
+        local.serve_until_readable(channel)
+        if not (batch := read_framed(channel)):
+            return
+        for place, call in enumerate(_BATCHES.decode(batch)):
+            if place and not permits.read(1):
+                break
+            yield call
+
+
+class _LocalServer:
+    """The process's end of the local channel (local_channel.py): for each lease, a socket in the directory `results`,
+    which only this user and root can open."""
+
+    def __init__(self, results: str, settings: WorkerSettings) -> None:
+        self._results = results
+        self._name = ""
+        self._settings = settings
+        self._own_pid = os.getpid()
+        self._poll = select.poll()
+        self._listener: socket.socket | None = None
+        self._connection: socket.socket | None = None
+
+    def listen(self, name: str) -> None:
+        """Make the socket `name` for a new lease. If that fails, the submitter uses the lane."""
+        self._name, self._poll = name, select.poll()
+        with contextlib.suppress(OSError), contextlib.ExitStack() as opened, contextlib.ExitStack() as on_error:
+            directory = os.open(self._results, os.O_PATH | os.O_DIRECTORY)
+            opened.callback(os.close, directory)
+            listener = on_error.enter_context(socket.socket(socket.AF_UNIX))
+            listener.bind(f"/proc/self/fd/{directory}/{name}")  # the full path may be too long
+            os.chmod(name, 0o600, dir_fd=directory)
+            listener.listen(1)
+            listener.setblocking(False)
+            self._poll.register(listener, select.POLLIN)
+            self._listener = listener
+            on_error.pop_all()
+
+    def serve_until_readable(self, channel: int) -> None:
+        """Run the submitter's calls until the worker writes to `channel`, or closes it."""
+        self._poll.register(channel, select.POLLIN)
+        while channel not in (ready := dict(self._poll.poll())):
+            try:
+                if self._connection is not None and self._connection.fileno() in ready:
+                    self._run(self._connection)
+                elif self._listener is not None:
+                    self._hang_up()
+                    self._connection = self._listener.accept()[0]
+                    self._connection.setblocking(True)  # an earlier call may have set a default timeout for sockets
+                    self._poll.register(self._connection, select.POLLIN)
+            except OSError:  # the submitter has gone, or no descriptor is left; it sees the end of the connection
+                self.close()
+
+    def _run(self, connection: socket.socket) -> None:
+        if not (message := read_framed(connection.fileno())):
+            self._hang_up()
+            return
+        number, function, arguments = _LOCAL_CALLS.decode(message)
+        path = self._results + result_name(self._name, number)
+        result, _ = _outcome(_CALLS.decode(function).pickled, arguments, path, self._settings)
+        _after_call(self._own_pid)
+        connection.sendall(framed(result), socket.MSG_NOSIGNAL)
+
+    def _hang_up(self) -> None:
+        if self._connection is not None:
+            self._poll.unregister(self._connection)
+            self._connection.close()
+            self._connection = None
+
+    def close(self) -> None:
+        self._hang_up()
+        if self._listener is not None:
+            self._poll.unregister(self._listener)
+            self._listener.close()
+            self._listener = None
+
+
+def _calls(connection: Connection) -> Iterator[tuple[str, bytes]]:
+    with contextlib.suppress(EOFError):
+        while True:
+            yield connection.recv_bytes().decode(), connection.recv_bytes()
+
+
+def _by_value(_pickler: Any, obj: Any) -> Any:
+    """Pickle by value for `multiprocessing` inside a call: children cannot import the submitter's script."""
+    if isinstance(obj, FunctionType | type) and obj.__module__ == "__main__":
+        found: Any = sys.modules["__main__"]
+        for name in obj.__qualname__.split("."):
+            found = getattr(found, name, None)
+        if found is not obj:
+            return pickle.loads, (cloudpickle.dumps(obj),)
+    return NotImplemented
+
+
+multiprocessing.reduction.ForkingPickler.reducer_override = _by_value  # type: ignore[method-assign]
+
+if __name__ == "__main__":
+    os.set_inheritable(int(sys.argv[1]), False)
+    serve(Connection(int(sys.argv[1])))

@@ -1,0 +1,234 @@
+"""Encodes a call's return value or exception, and decodes it for the submitter."""
+
+from __future__ import annotations
+
+import io
+import pickle
+import sys
+import traceback
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures.process import BrokenProcessPool
+from pathlib import Path
+from types import FunctionType
+from typing import Any, BinaryIO
+
+import cloudpickle
+import msgspec
+
+from .snapshot import SCALARS
+from .wire import FAILURE, FILE, VALUE, Failure, FileNote, WorkerSettings
+
+MAX_TEXT_CHARS = 100_000
+"""Maximum length of an exception's message and of its traceback."""
+
+
+class WorkerLost(BrokenProcessPool):
+    """The process of the call ended before the call did, or the cluster refused the call: its effects are unknown.
+    Other calls and later ones are not affected."""
+
+
+class RemoteTraceback(Exception):
+    """The cause of an exception that a call raised: its text is the traceback in the worker."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text)
+        self.text = text
+
+    def __str__(self) -> str:
+        return f'\n"""\n{self.text}"""'
+
+
+class ResultTooLong(ValueError):
+    """The result is too large to send to the submitter."""
+
+
+class RemoteError(Exception):
+    """Stands in for an exception that could not be transferred from the worker. The message names the original."""
+
+
+# -- in the call's process --------------------------------------------------------------------------------------------
+
+
+class ResultWriter(io.RawIOBase):
+    """Holds a result in memory while it is short, then in the file `path`, whose directory exists.
+
+    `write` raises ResultTooLong if the result exceeds the size limit.
+    """
+
+    def __init__(self, path: Path, settings: WorkerSettings) -> None:
+        self._path = path
+        self._settings = settings
+        self._memory = io.BytesIO()
+        self._file: BinaryIO | None = None
+        self._size_bytes = 0
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any) -> int:
+        size = memoryview(data).nbytes
+        self._size_bytes += size
+        if self._size_bytes > self._settings.max_result_bytes:
+            most = self._settings.max_result_bytes
+            raise ResultTooLong(f"the result is longer than can be sent home: at most {most} bytes")
+        if self._file is None and self._size_bytes > self._settings.inline_result_bytes:
+            self._file = self._path.open("wb")
+            self._file.write(self._memory.getbuffer())
+        (self._file or self._memory).write(data)
+        return size
+
+    def discard(self) -> None:
+        """Forget what was written."""
+        if self._file is not None:
+            self._file.close()
+            self._path.unlink(missing_ok=True)
+
+    def finish(self) -> bytes:
+        """Return the data for the status update: the result, or a reference to its file. Raises OSError."""
+        if self._file is None:
+            return self._memory.getvalue()
+        self._file.close()
+        return FILE + msgspec.msgpack.encode(FileNote(f"{self._path.parent.name}/{self._path.name}", self._size_bytes))
+
+
+def short_result(value: Any, settings: WorkerSettings) -> bytes:
+    """Encode a short scalar as `returned` does, but several times faster. Returns b"" for any other value."""
+    most_bytes = min(settings.inline_result_bytes, settings.max_result_bytes)
+    if type(value) not in SCALARS or sys.getsizeof(value) > most_bytes:
+        return b""
+    result = VALUE + pickle.dumps(value, 5)
+    return result if len(result) <= most_bytes else b""
+
+
+def returned(value: Any, path: Path, settings: WorkerSettings) -> bytes:
+    """Encode a return value (see `ResultWriter.finish`). Raises pickling errors, ResultTooLong or OSError."""
+    try:
+        return _written(value, pickle.dump, path, settings)
+    except ResultTooLong:
+        raise
+    except Exception:  # noqa: BLE001 - the plain pickler is several times faster; what it cannot do, cloudpickle may
+        return _written(value, cloudpickle.dump, path, settings)
+
+
+def _written(value: Any, dump: Callable[..., None], path: Path, settings: WorkerSettings) -> bytes:
+    writer = ResultWriter(path, settings)
+    try:
+        writer.write(VALUE)
+        dump(value, writer, protocol=5)
+        return writer.finish()
+    except BaseException:
+        writer.discard()
+        raise
+
+
+def raised(error: BaseException, path: Path, settings: WorkerSettings) -> tuple[bytes, str]:
+    """Return an encoded exception (see `ResultWriter.finish`) and its one-line summary."""
+    trace = error.__traceback__
+    lines = traceback.format_exception(type(error), error, trace.tb_next if trace is not None else None)
+    text = _encodable(traceback.format_exception_only(error)).strip()[:MAX_TEXT_CHARS]
+    described = _encodable(lines)[-MAX_TEXT_CHARS:]
+    if pickled := _pickled(error, _ErrorPickler) or _pickled(error, _BareErrorPickler):
+        writer = ResultWriter(path, settings)
+        try:
+            writer.write(FAILURE + msgspec.msgpack.encode(Failure(pickled, text, described)))
+            return writer.finish(), text
+        except (ResultTooLong, OSError):
+            writer.discard()
+    return FAILURE + msgspec.msgpack.encode(Failure(b"", text, described)), text
+
+
+def _encodable(lines: list[str]) -> str:
+    """Join lines, and escape lone surrogates, which come from file names that are not UTF-8."""
+    return "".join(lines).encode(errors="backslashreplace").decode()
+
+
+class _ErrorPickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """Pickles exceptions so that unpickling skips a user-defined `__init__`. The standard pickler calls it with `args`,
+    which may not match its parameters (github.com/python/cpython/issues/103352)."""
+
+    def reducer_override(self, obj: Any) -> Any:
+        if isinstance(obj, BaseException):
+            kind = type(obj)
+            by_author = isinstance(kind.__reduce__, FunctionType) or kind.__reduce_ex__ is not object.__reduce_ex__
+            if isinstance(kind.__init__, FunctionType) and not by_author:
+                return _rebuilt, obj.__reduce__()
+        return super().reducer_override(obj)
+
+
+class _BareErrorPickler(_ErrorPickler):
+    """Pickles exceptions that hold unpicklable values, such as a lock. Such arguments are replaced by their text, and
+    such attributes are omitted."""
+
+    def reducer_override(self, obj: Any) -> Any:
+        if isinstance(obj, BaseException):
+            by_author = isinstance(type(obj).__reduce__, FunctionType)
+            reduced = BaseException.__reduce__(obj) if by_author else obj.__reduce__()
+            args = tuple(arg if _pickled(arg, _ErrorPickler) else repr(arg) for arg in reduced[1])
+            kept = {name: value for name, value in vars(obj).items() if _pickled(value, _ErrorPickler)}
+            return _rebuilt, (type(obj), args, kept)
+        return super().reducer_override(obj)
+
+
+def _rebuilt(kind: type[BaseException], args: tuple[Any, ...], state: dict[str, Any] | None = None) -> BaseException:
+    """Rebuild an exception, calling only a built-in `__init__`."""
+    error = kind.__new__(kind, *args)
+    own = next(base for base in kind.__mro__ if not isinstance(vars(base).get("__init__", _rebuilt), FunctionType))
+    own.__init__(error, *args)  # type: ignore[misc]
+    if state:
+        error.__setstate__(state)
+    return error
+
+
+def _pickled(value: Any, pickler: type[cloudpickle.Pickler]) -> bytes:
+    """Empty when it cannot be pickled."""
+    buffer = io.BytesIO()
+    try:
+        pickler(buffer, protocol=5).dump(value)
+    except Exception:  # noqa: BLE001 - whatever an author's class does there; the text is sent instead
+        return b""
+    return buffer.getvalue()
+
+
+# -- at home ----------------------------------------------------------------------------------------------------------
+
+
+class Pieces(io.RawIOBase):
+    """Reads the pieces of a large result as a stream, without another copy."""
+
+    def __init__(self, pieces: Iterable[bytes | memoryview]) -> None:
+        self._pieces = iter(pieces)
+        self._rest = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, target: Any) -> int:
+        if not self._rest:
+            self._rest = memoryview(next(self._pieces, b""))
+        size = min(len(self._rest), len(target))
+        target[:size], self._rest = self._rest[:size], self._rest[size:]
+        return size
+
+
+def opened(pieces: Sequence[bytes | memoryview]) -> tuple[Any, BaseException | None]:
+    """Decode a call's return value or exception. An exception keeps its original class where possible."""
+    try:
+        if len(pieces) == 1 and pieces[0][:1] == VALUE:
+            return pickle.loads(pieces[0][1:]), None  # noqa: S301 - as below
+        result = io.BufferedReader(Pieces(pieces))
+        if result.read(1) == VALUE:
+            return pickle.load(result), None  # noqa: S301 - our own worker's answer to our own call
+    except BaseException as unpicklable:  # noqa: BLE001 - opening a pickle may raise anything; it is the call's result
+        error: BaseException = RemoteError(f"the result cannot be unpickled here: {unpicklable!r}")
+        error.__cause__ = unpicklable
+        return None, error
+    failure = msgspec.msgpack.decode(result.read(), type=Failure)
+    error = RemoteError(failure.text)
+    if failure.pickled:
+        try:
+            found = pickle.loads(failure.pickled)  # noqa: S301 - as above
+            error = found if isinstance(found, BaseException) else error
+        except BaseException:  # noqa: BLE001 - of a class that is only there, or cannot be opened; its text can
+            error = RemoteError(failure.text)
+    error.__cause__ = RemoteTraceback(failure.traceback)
+    return None, error

@@ -1,0 +1,136 @@
+"""The waiting jobs, in one queue for each size and placement, and their assignment to offers.
+
+A queue is a `Group` of the batch scheduler, so jobs are placed by the same rules as a batch's instances. The queue with
+the oldest job chooses first. A job that does not fit does not hold back smaller ones. A gang has its own queue, and
+goes before all single jobs, because the master takes a role's demand either as one gang or as single tasks.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from ...actors.allocator.demand import MAX_SHAPES_PER_ROLE
+from ...actors.constraints import Constraint, site_of, with_constraints
+from ...protocol.ids import Role
+from ...protocol.messages.values import Demand, Offer
+from ...protocol.resources.bundle import Resources
+from ..jobs.batch.order import Group
+from ..jobs.scoring import EXTRA_CANDIDATES, Placement
+from ..jobs.specs.jobs import TaskSpec
+from .runs import JobRun
+
+Rules = tuple[tuple[Constraint, ...], str, str]
+"""Constraints, strategy, and the id of a gang's first job. Relations such as `hostname:UNIQUE` hold among the jobs with
+equal rules."""
+Kind = tuple[Resources, int, Rules]
+"""Resources, number of ports and rules."""
+
+
+class Queues:
+    """Knows each job from `admit` to `forget`; in between, the job waits or runs."""
+
+    def __init__(self) -> None:
+        self._kinds: dict[int, Kind] = {}
+        self._waiting: dict[int, JobRun] = {}
+        #: Only the kinds with waiting jobs. `Group.ready` holds their numbers.
+        self._groups: dict[Kind, Group] = {}
+        self._placements: dict[Rules, Placement] = {}
+        self._jobs_by_rules: Counter[Rules] = Counter()
+
+    def __bool__(self) -> bool:
+        return bool(self._waiting)
+
+    def __contains__(self, run: JobRun) -> bool:
+        return run.number in self._waiting
+
+    def admit(self, run: JobRun) -> None:
+        """Queue a new job."""
+        rules = (run.spec.parsed_constraints("job"), run.spec.placement, run.gang[0].job_id if run.gang else "")
+        self._kinds[run.number] = (run.spec.resources("job"), run.spec.ports, rules)
+        self._jobs_by_rules[rules] += 1
+        if rules not in self._placements:
+            self._placements[rules] = Placement(*rules[:2])
+        self._group(run).ready.append(run.number)
+        self._waiting[run.number] = run
+
+    def requeue(self, run: JobRun) -> None:
+        """Put a job whose attempt has ended at the front of its queue."""
+        self._placements[self._kinds[run.number][2]].remove(run.job_id)
+        self._group(run).ready.appendleft(run.number)
+        self._waiting[run.number] = run
+
+    def forget(self, run: JobRun) -> None:
+        """Remove a job, waiting or not."""
+        if run in self:
+            self._dequeue(run)
+        rules = self._kinds.pop(run.number)[2]
+        self._placements[rules].remove(run.job_id)
+        self._jobs_by_rules[rules] -= 1
+        if not self._jobs_by_rules[rules]:
+            del self._jobs_by_rules[rules], self._placements[rules]
+
+    def _group(self, run: JobRun) -> Group:
+        kind = self._kinds[run.number]
+        if kind not in self._groups:
+            spec = TaskSpec(name="job", ports=run.spec.ports, placement=run.spec.placement, gang=bool(run.gang))
+            group = self._groups[kind] = Group(spec)
+            group.resources, group.constraints, group.placement = kind[0], kind[2][0], self._placements[kind[2]]
+        return self._groups[kind]
+
+    def _dequeue(self, run: JobRun) -> None:
+        kind = self._kinds[run.number]
+        del self._waiting[run.number]
+        self._groups[kind].ready.remove(run.number)
+        if not self._groups[kind].ready:
+            del self._groups[kind]
+
+    def fronts(self) -> list[tuple[JobRun, Group]]:
+        """The first job of each queue with that queue, oldest first. While a whole gang waits, only the oldest such."""
+        groups = sorted(self._groups.values(), key=lambda group: group.ready[0])
+        fronts = [(self._waiting[group.ready[0]], group) for group in groups]
+        gangs = [(run, group) for run, group in fronts if len(group.ready) == len(run.gang)]
+        return gangs[:1] or [(run, group) for run, group in fronts if not run.gang]
+
+    def has_gang(self) -> bool:
+        """Whether the next `assign` is for a gang."""
+        return any(run.gang for run, _ in self.fronts())
+
+    def assign(self, offers: Sequence[Offer]) -> Iterator[tuple[int, JobRun, Resources]]:
+        """Remove the jobs that fit from their queues. Yields the index of the offer, the job and its resources."""
+        free = [offer.resources for offer in offers]
+        for first, group in self.fronts():
+            counts = group.distribute_gang(offers) if first.gang else group.distribute(offers, free)
+            for at, count in enumerate(counts):
+                bundles, free[at] = group.fill(free[at], count)
+                for bundle in bundles:
+                    run = self._waiting[group.ready[0]]
+                    self._dequeue(run)
+                    group.placement.add(run.job_id, site_of(offers[at]))
+                    yield at, run, bundle
+
+    def refusal(self, offer: Offer) -> str:
+        """Why a waiting job cannot use the offer; empty if it is only too small."""
+        return next(filter(None, (group.refusal(offer) for group in self._groups.values())), "")
+
+    def gang_refusal(self, offer: Offer) -> str:
+        """Why no job of the first gang can use the offer; empty if one can."""
+        return self.fronts()[0][1].gang_refusal(offer)
+
+    def demands(self, role: Role) -> list[Demand]:
+        """The demand to declare. With more kinds than the master considers it is empty, which asks for all offers."""
+        if len(fronts := self.fronts()) > MAX_SHAPES_PER_ROLE:
+            return []
+        return with_constraints((_demand(group, role), group.constraints) for _, group in fronts)
+
+
+def _demand(group: Group, role: Role) -> Demand:
+    """Jobs arrive one by one, and the master does not know where the earlier ones run. So `spread` asks for as many
+    more agents as are in use: then an unused one is among the offers."""
+    demand = group.demand(role)
+    if demand.gang or demand.spare or not demand.spread:
+        return demand
+    spare = min(group.placement.agents_in_use, EXTRA_CANDIDATES)
+    return replace(demand, count=demand.count + spare, spare=spare)

@@ -1,0 +1,196 @@
+"""Reads the files of jobs' sandboxes from their agents, and waits for them to grow.
+
+A `Cursor` is a position in one file. Each `Reads.read` gets exactly one `Chunk`: the next bytes, the end, or an error.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ...actors.framework import Framework
+from ...protocol.backoff import Backoff
+from ...protocol.messages.containers import FileData
+from ..jobs.batch.follow import CHUNK_BYTES, GIVE_UP_S, WAIT_LEAST_S, WAIT_MOST_S
+from .results import JobState
+from .runs import Attempt, JobRun
+
+MAX_IN_FLIGHT = 128
+"""Limit on unanswered requests to agents; further reads wait for their turn."""
+PATIENCE_S = 15.0
+"""How long a failing read is retried, unless it follows a running command. An agent restarts within this time."""
+TIMER = "read/"
+"""Prefix of the timers, followed by the number of the request."""
+BAD_PATH = "path: "
+"""How an agent's error begins if the file is missing or is no regular file. A running command may still create it."""
+STREAMS = ("stdout", "stderr")
+
+
+class Chunk(NamedTuple):
+    """The answer to a read. Without `data` and `error` it is the end of the file."""
+
+    data: bytes = b""
+    error: str = ""
+    skipped_bytes: int = 0
+    """Bytes before `data` that rotation has deleted."""
+
+
+@dataclass(slots=True, eq=False)
+class Cursor:
+    """A position in a job's file. It begins in the latest attempt; with `follow` it continues in later ones."""
+
+    run: JobRun
+    path: str
+    follow: bool
+    offset_bytes: int = 0
+    """Negative: counted from the end."""
+    attempt: Attempt | None = None
+    unreadable: Attempt | None = None
+    """The attempt of the last error. A further read continues after it."""
+    waits_s: Backoff[float] = field(default_factory=lambda: Backoff(WAIT_LEAST_S, WAIT_MOST_S))
+
+
+@dataclass(slots=True, eq=False)
+class _Read:
+    cursor: Cursor
+    reply: Callable[[Chunk], None]
+    is_final: bool = False
+    """Whether the attempt had ended when the request was sent. Only then does an empty answer mean the end."""
+    failing_since_s: float | None = None
+
+
+class Reads:
+    """The open reads. Each is in one of four places: parked, queued, in flight, or pausing between polls."""
+
+    def __init__(self, framework: Framework) -> None:
+        self._framework = framework
+        #: Reads that wait for their job to start or to end.
+        self._parked: dict[JobRun, list[_Read]] = {}
+        self._queued: deque[_Read] = deque()
+        #: By request number, which is also the name of a timer.
+        self._in_flight: dict[str, _Read] = {}
+        self._pausing: dict[JobRun, dict[str, _Read]] = {}
+        self._paused_jobs: dict[str, JobRun] = {}
+        self._requests = 0
+        self.closed = False
+
+    def read(self, cursor: Cursor, reply: Callable[[Chunk], None]) -> None:
+        """Call `reply` with the next chunk, and advance the cursor. A cursor may have only one open read."""
+        self._queued.append(_Read(cursor, reply))
+        self._send_queued()
+
+    def wake(self, run: JobRun) -> None:
+        """Look at once at the files of a job that has started or ended."""
+        for read in self._parked.pop(run, ()):
+            read.cursor.attempt = read.cursor.attempt or run.attempt
+            self._queued.append(read)
+        for number in list(self._pausing.get(run, ())):
+            self._framework.cancel_timer(TIMER + number)
+            self._resume(number)
+        self._send_queued()
+
+    def close(self, why: str) -> None:
+        """Answer all open reads with an error. Needs no running driver."""
+        self.closed = True
+        reads = [*self._queued, *self._in_flight.values()]
+        reads += [read for some in self._parked.values() for read in some]
+        reads += [read for paused in self._pausing.values() for read in paused.values()]
+        for table in (self._queued, self._in_flight, self._parked, self._pausing, self._paused_jobs):
+            table.clear()
+        for read in reads:
+            read.reply(Chunk(error=why))
+
+    def _send_queued(self) -> None:
+        while self._queued and len(self._in_flight) < MAX_IN_FLIGHT:
+            read = self._queued.popleft()
+            cursor = read.cursor
+            attempt = cursor.attempt = cursor.attempt or cursor.run.attempt
+            if attempt is not None and attempt.started and attempt is not cursor.unreadable:
+                self._requests += 1
+                read.is_final = attempt.end is not None
+                self._in_flight[str(self._requests)] = read
+                self._ask(str(self._requests), cursor)
+            else:
+                self._at_end(read)
+
+    def _ask(self, number: str, cursor: Cursor) -> None:
+        assert cursor.attempt is not None and cursor.attempt.status is not None
+        self._framework.read_file(cursor.attempt.status, cursor.path, cursor.offset_bytes, CHUNK_BYTES, number)
+        self._framework.set_timer(TIMER + number, GIVE_UP_S)
+
+    def _at_end(self, read: _Read) -> None:
+        """The cursor's attempt has no more bytes: go on to the next attempt, wait for news of the job, or finish."""
+        cursor = read.cursor
+        if cursor.follow and cursor.attempt is not None and cursor.attempt.next is not None:
+            cursor.attempt, cursor.offset_bytes = cursor.attempt.next, 0
+            self._queued.append(read)
+        elif cursor.follow and cursor.run.result is None:
+            self._parked.setdefault(cursor.run, []).append(read)
+        else:
+            read.reply(Chunk())
+
+    def on_file(self, file: FileData) -> None:
+        """Handle an agent's answer."""
+        read = self._in_flight.pop(file.operation_id, None)
+        if read is None:
+            return
+        self._framework.cancel_timer(TIMER + file.operation_id)
+        if file.error:
+            self._failed(file.operation_id, read, file.error)
+        else:
+            self._answered(read, file)
+        self._send_queued()
+
+    def _answered(self, read: _Read, file: FileData) -> None:
+        cursor, read.failing_since_s = read.cursor, None
+        if file.data:
+            skipped_bytes = max(0, file.offset_bytes - cursor.offset_bytes) if cursor.offset_bytes >= 0 else 0
+            cursor.offset_bytes = file.offset_bytes + len(file.data)
+            cursor.waits_s.reset()
+            read.reply(Chunk(file.data, skipped_bytes=skipped_bytes))
+        elif file.offset_bytes > file.size_bytes:  # truncated, as by `> /dev/stderr`
+            cursor.offset_bytes = 0
+            self._queued.append(read)
+        elif read.is_final or not cursor.follow:
+            self._at_end(read)
+        else:
+            self._pause(file.operation_id, read)
+
+    def _failed(self, number: str, read: _Read, error: str) -> None:
+        cursor, now_s = read.cursor, self._framework.now_s
+        attempt = cursor.attempt
+        assert attempt is not None
+        if read.failing_since_s is None or (cursor.follow and attempt.end is None):
+            read.failing_since_s = now_s
+        is_lost = attempt.end is not None and attempt.end.state is JobState.LOST
+        is_missing = error.startswith(BAD_PATH) and (read.is_final or not cursor.follow)
+        if is_lost or is_missing or now_s - read.failing_since_s >= PATIENCE_S:
+            cursor.unreadable = attempt
+            read.reply(Chunk(error=f"{cursor.path} of {attempt.location.task_id}: {error}"))
+            return
+        # A restarted agent may have another address, which comes with the answer.
+        self._framework.reconcile({attempt.location.task_id: attempt.location.agent_id})
+        self._pause(number, read)
+
+    def _pause(self, number: str, read: _Read) -> None:
+        cursor = read.cursor
+        has_ended_since = not read.is_final and cursor.attempt is not None and cursor.attempt.end is not None
+        self._pausing.setdefault(cursor.run, {})[number] = read
+        self._paused_jobs[number] = cursor.run
+        self._framework.set_timer(TIMER + number, 0 if has_ended_since else cursor.waits_s.next())
+
+    def _resume(self, number: str) -> None:
+        run = self._paused_jobs.pop(number)
+        self._queued.append(self._pausing[run].pop(number))
+        if not self._pausing[run]:
+            del self._pausing[run]
+
+    def on_timer(self, number: str) -> None:
+        """End a pause, or give up on an unanswered request."""
+        if number in self._paused_jobs:
+            self._resume(number)
+        elif (read := self._in_flight.pop(number, None)) is not None:
+            self._failed(number, read, "its agent does not answer")
+        self._send_queued()

@@ -1,0 +1,1 @@
+"""DNS: names for the endpoints of services. See `shell/`."""

@@ -1,0 +1,86 @@
+"""HTTP responses with the statuses, headers and texts of Apache Mesos 1.11.0."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ...actors.actor import Context
+from ...protocol.ids import local
+from ...protocol.messages.http import Headers, HttpRequest, HttpResponse
+from .errors import CallError
+
+HTTP = local("http")
+"""Address of the HTTP server's port."""
+JSON = "application/json"
+MAX_LOGGED_CHARS = 1_000
+
+
+class Defect(CallError):
+    """A bug of ours has made a request fail (500). The cause is for the log, because it may describe other teams."""
+
+    def __init__(self) -> None:
+        super().__init__(500, "This request has met a bug of mesos-actor; the server's log has it as `request_failed`")
+
+
+@contextmanager
+def only_reading() -> Iterator[None]:
+    """Raises Defect for any other error than CallError. For code that changes nothing but the record of its own
+    request, so that the process can go on: its exit would disconnect every client."""
+    try:
+        yield
+    except CallError:
+        raise
+    except Exception as error:
+        raise Defect from error
+
+
+def log_defect(ctx: Context, error: Defect) -> None:
+    """Log the cause of `error`, with the place where it was raised."""
+    cause, place = error.__cause__, ""
+    step = cause and cause.__traceback__
+    while step:
+        place, step = f"{step.tb_frame.f_code.co_filename}:{step.tb_lineno}", step.tb_next
+    ctx.warn("request_failed", kind=type(cause).__name__, text=str(cause)[:MAX_LOGGED_CHARS], place=place)
+
+
+TEXT = (("Content-Type", "text/plain; charset=utf-8"),)
+STATUS_TEXTS = {
+    401: "401 Unauthorized.",
+    403: "403 Forbidden.",
+    404: "404 Not Found.",
+    405: "405 Method Not Allowed.",
+    501: "501 Not Implemented.",
+    503: "503 Service Unavailable.",
+}
+
+
+def answer(ctx: Context, request: HttpRequest, status: int, text: str | None = None, headers: Headers = ()) -> None:
+    """Send a plain-text response. `text` defaults to Mesos' text for the status, or to an empty body."""
+    words = STATUS_TEXTS.get(status, "") if text is None else text
+    ctx.send(
+        HTTP,
+        HttpResponse(request.exchange, status, (*headers, *(TEXT if words or status >= 400 else ())), words.encode()),
+    )
+
+
+def answer_data(ctx: Context, request: HttpRequest, data: bytes, kind: str = JSON) -> None:
+    """Answer with `data` of the media type `kind`."""
+    ctx.send(HTTP, HttpResponse(request.exchange, 200, (("Content-Type", kind),), data))
+
+
+class WrongMethod(CallError):
+    """The endpoint does not allow the request's method (405)."""
+
+    def __init__(self, method: str, *allowed: str) -> None:
+        names = ", ".join(f"'{name}'" for name in allowed)
+        super().__init__(405, f"{STATUS_TEXTS[405]} Expecting one of {{ {names} }}, but received '{method}'.")
+        self.allowed = allowed
+
+
+def refuse(ctx: Context, request: HttpRequest, error: CallError) -> None:
+    """Send the response for `error`."""
+    if isinstance(error, Defect):
+        log_defect(ctx, error)
+    allow = (("Allow", ", ".join(error.allowed)),) if isinstance(error, WrongMethod) else ()
+    answer(ctx, request, error.status, str(error), allow)

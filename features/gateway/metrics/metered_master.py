@@ -1,0 +1,125 @@
+"""The master of a host that serves metrics. A plain Master spends no time on these counters."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from itertools import islice
+
+from ....actors.actor import SECOND_US, Context
+from ....actors.allocator.interface import Allocator
+from ....actors.master import Master
+from ....actors.master_parts.leader_term import LeaderTerm
+from ....actors.master_parts.registry_client import MAX_SAMPLES
+from ....actors.master_parts.term_metrics import FrameworkCounts, timer_metrics
+from ....actors.metrics.series import Histogram, Metrics, series
+from ....actors.problems.listing import problems
+from ....actors.problems.problem import Problem
+from ....actors.settings import MasterSettings
+from ....protocol.fair_bounds import evicted
+from ....protocol.ids import Address, FrameworkId, Node
+from ....protocol.messages.base import Message
+from .traffic import OFFER_OUTCOMES, Traffic
+
+ALLOCATE_TIMER = "allocate"
+MAX_PROBLEMS, MAX_PROBLEM_CHARS = 100, 1_000
+MAX_FRAMEWORKS = 1_000
+"""Limit on the frameworks, oldest first, and on the principals whose counters are reported. Above it, the team that
+has most frameworks loses its newest."""
+
+
+def problem_series(found: Sequence[Problem]) -> Metrics:
+    """Return the number of problems, and their words as labels. `kind` and `subject` together identify a problem."""
+    severities = Counter(one.severity for one in found)
+    result = {series("problems", name): float(severities[name]) for name in ("critical", "warning")}
+    for one in found[:MAX_PROBLEMS]:
+        # A problem of agents names only the first of them, which changes; that of a master names it only in its title.
+        subject = one.framework_id or (one.title if one.kind.startswith("master-") else "")
+        words = (text[:MAX_PROBLEM_CHARS] for text in (one.title, one.text, one.remedy, one.command))
+        result[series("problem_info", one.kind, one.severity, subject, *words)] = 1.0
+    return result
+
+
+class TermMeter:
+    """Counts the traffic of one term and times its requests for allocation, and adds both to the term's metrics."""
+
+    def __init__(self, term: LeaderTerm, measure_process: Callable[[], Metrics]) -> None:
+        self.term = term
+        self.traffic = Traffic(term.tables)
+        self._measure_process = measure_process
+        #: When the pending allocation was requested; 0: none is pending.
+        self._requested_us = 0
+        self._waits = Histogram()
+        self._waits_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
+        term.metrics.measure_more = self._measure
+
+    def handled(self, ctx: Context) -> None:
+        """Look at the effects of a handler that has just returned."""
+        self.traffic.count_events(ctx.effects)
+        if not self._requested_us and self.term.tables.timers.is_armed(ALLOCATE_TIMER):
+            self._requested_us = ctx.now_us
+
+    def allocation_starts(self, ctx: Context) -> None:
+        wait_us, self._requested_us = ctx.now_us - (self._requested_us or ctx.now_us), 0
+        self._waits.add(wait_us / SECOND_US)
+        self._waits_ms.append(wait_us / 1_000)
+
+    def _measure(self, ctx: Context) -> tuple[Metrics, FrameworkCounts]:
+        traffic, pending = self.traffic, float(bool(self._requested_us))
+        found = {"allocator/event_queue_dispatches": pending, "allocator/mesos/event_queue_dispatches": pending}
+        found |= timer_metrics("allocator/mesos/allocation_run_latency_ms", self._waits_ms)
+        found |= self._waits.series("allocator_wait_duration_seconds")
+        found |= {series("offers", outcome): float(traffic.offers[outcome]) for outcome in OFFER_OUTCOMES}
+        for principal, calls in islice(traffic.of_principal.items(), MAX_FRAMEWORKS):
+            found |= {f"frameworks/{principal}/messages_{verb}": float(calls) for verb in ("received", "processed")}
+        found |= problem_series(problems(self.term.operators.view(ctx)))
+        return found | self._measure_process(), tuple(
+            (one, dict(traffic.of_framework.get(one, ()))) for one in self._reported()
+        )
+
+    def _reported(self) -> list[FrameworkId]:
+        cluster = self.term.cluster
+        newest = list(reversed(cluster.frameworks.values()))
+        teams = [cluster.access.timed_team(one.info.principal) for one in newest]
+        dropped = evicted(teams, len(newest) - MAX_FRAMEWORKS)
+        return [one.framework_id for at, one in enumerate(newest) if at not in dropped][::-1]
+
+
+class MeteredMaster(Master):
+    """`measure_process` returns the metrics of the master's runtime and ports, such as the length of its inbox."""
+
+    def __init__(
+        self,
+        settings: MasterSettings,
+        make_allocator: Callable[[], Allocator],
+        measure_process: Callable[[], Metrics],
+        keeps_history: bool = False,
+        extensions: Sequence[Callable[[LeaderTerm], object]] = (),
+    ) -> None:
+        super().__init__(settings, make_allocator, keeps_history, extensions)
+        self._measure_process = measure_process
+        self._meter: TermMeter | None = None
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        if self._meter is not None:
+            self._meter.traffic.count_call(sender, message)
+        super().on_message(ctx, sender, message)
+        self._handled(ctx)
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        if self._meter is not None and name == ALLOCATE_TIMER:
+            self._meter.allocation_starts(ctx)
+        super().on_timer(ctx, name)
+        self._handled(ctx)
+
+    def on_link_lost(self, ctx: Context, node: Node) -> None:
+        super().on_link_lost(ctx, node)
+        self._handled(ctx)
+
+    def _handled(self, ctx: Context) -> None:
+        if self.leadership is None:
+            self._meter = None
+            return
+        if self._meter is None or self._meter.term is not self.leadership:
+            self._meter = TermMeter(self.leadership, self._measure_process)
+        self._meter.handled(ctx)

@@ -1,0 +1,108 @@
+"""The change feed: finds the leader, watches it for changes, and applies them to the mirror."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from ....actors.actor import SECOND_US, Context, handles
+from ....actors.composition import timer
+from ....actors.leader_search import LeaderSearch
+from ....protocol.ids import Address, Node, node_of
+from ....protocol.messages.scheduler import Refused
+from ....protocol.messages.watching import Changes
+from ....protocol.senders import Sender
+from .mirror import Mirror
+from .mirror_events import Event
+
+ASK_AGAIN_US = 10 * SECOND_US
+"""After this much silence the Watch is repeated; a live leader answers a repeat immediately."""
+WATCH_TIMER, NEXT_TIMER = "watch", "next-watch"
+INTERVAL_US, BURST = 40_000, 25
+"""Rate limit on Watches. Without it, a busy scheduler causes two round trips to the leader for each task."""
+
+
+class Feed:
+    """Keeps an actor's mirror up to date, and calls `tell` with the resulting events.
+
+    The actor calls `start` at startup, `link_lost` for every lost link, and `refused` for every refused Watch.
+    The rate limit does not apply while `is_streamed` returns True, because a batch omits short-lived frameworks.
+    """
+
+    def __init__(
+        self,
+        masters: Sequence[Address],
+        mirror: Mirror,
+        tell: Callable[[Context, list[Event]], None],
+        is_streamed: Callable[[], bool],
+    ) -> None:
+        self.mirror = mirror
+        self.leader = Address("")
+        """The leader's address; empty while no master answers."""
+        self._search = LeaderSearch(masters)
+        self._tell = tell
+        self._is_streamed = is_streamed
+        self._next_us = 0
+        self._patient = False
+        """Whether the Watch was repeated and is still unanswered."""
+
+    def start(self, ctx: Context) -> None:
+        """Send the Watch to the current candidate for leader."""
+        ctx.watch(node_of(self._search.current))
+        ctx.send(self._search.current, self.mirror.question)
+        ctx.set_timer(WATCH_TIMER, self._search.pause_us(ctx.rng))
+
+    @handles(Changes, sender=Sender.ASKED)
+    def on_changes(self, ctx: Context, sender: Address, message: Changes) -> None:
+        """Apply the response to the latest Watch and send the next Watch. Stale responses are ignored."""
+        if sender != self._search.current or message.operation_id != self.mirror.question.operation_id:
+            return
+        if not self.leader:
+            self.leader = sender
+            self._search.found()
+        self._patient = False
+        events = self.mirror.take(message)
+        is_limited = not (message.copied or self._is_streamed())
+        if is_limited:
+            self._next_us = max(self._next_us, ctx.now_us - BURST * INTERVAL_US) + INTERVAL_US
+        if is_limited and self._next_us > ctx.now_us:
+            ctx.set_timer(NEXT_TIMER, self._next_us - ctx.now_us)
+        else:
+            ctx.send(sender, self.mirror.question)
+        ctx.set_timer(WATCH_TIMER, ASK_AGAIN_US)
+        if events:
+            self._tell(ctx, events)
+
+    @timer(NEXT_TIMER)
+    def ask_next(self, ctx: Context, _rest: str) -> None:
+        """Send the Watch that the rate limit has delayed."""
+        if self.leader:
+            ctx.send(self.leader, self.mirror.question)
+
+    def refused(self, ctx: Context, sender: Address, message: Refused) -> None:
+        """Try the leader that the refusal names, or continue the search."""
+        if sender != self._search.current:
+            return
+        self.leader = Address("")
+        if self._search.follow(message.leader):
+            self.start(ctx)
+        else:
+            ctx.set_timer(WATCH_TIMER, self._search.retry_us(ctx.rng))
+
+    def link_lost(self, ctx: Context, node: Node) -> None:
+        """Search for the leader again if the lost link was the leader's."""
+        if node == node_of(self._search.current):
+            self.leader = Address("")
+            self._search.lost()
+            ctx.set_timer(WATCH_TIMER, self._search.retry_us(ctx.rng))
+
+    @timer(WATCH_TIMER)
+    def ask_again(self, ctx: Context, _rest: str) -> None:
+        """Repeat an unanswered Watch once, then try the next master."""
+        if self.leader and not self._patient:
+            self._patient = True
+            ctx.send(self.leader, self.mirror.question)
+            ctx.set_timer(WATCH_TIMER, ASK_AGAIN_US)
+            return
+        self.leader, self._patient = Address(""), False
+        self._search.advance()
+        self.start(ctx)

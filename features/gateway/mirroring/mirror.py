@@ -1,0 +1,199 @@
+"""The mirror: a gateway's copy of the cluster's state, updated from the leader's changes.
+
+    mirror.question                     the Watch to send to the leader, and to repeat until it is answered
+    events = mirror.take(changes)       applies the response; `question` is then the next Watch
+
+Endpoints read `mirror.state`. During a full resynchronisation the old state is served until the new one is complete.
+"""
+
+from __future__ import annotations
+
+from ....protocol.access import Access
+from ....protocol.ids import OperationId, Term
+from ....protocol.messages.access import AccessTable
+from ....protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
+from ..pieces import Pieces, finished
+from .mirror_events import (
+    AgentAdded,
+    AgentRemoved,
+    Event,
+    FrameworkAdded,
+    FrameworkRemoved,
+    FrameworkUpdated,
+    Restarted,
+    TaskAdded,
+    TaskUpdated,
+    Transition,
+)
+from .mirrored_state import MirroredState
+from .view import restricted
+
+COUNTED_OUT = ("unreachable", "gone")
+
+
+class Mirror:
+    """A copy of the leader's state. It starts empty and is `whole` after the first full synchronisation.
+    `as_client`: it asks only for what its process's key may see."""
+
+    def __init__(self, as_client: bool = False) -> None:
+        self._state = MirroredState()
+        self.reader: str | None = None
+        """The principal whose request is being handled; None between requests."""
+        self._view: tuple[str, MirroredState] | None = None
+        """The last reader that needed a copy of the state, with that copy. It never changes."""
+        self._copy: MirroredState | None = None
+        """The state of the sliced read that is running now."""
+        self.whole = False
+        """Whether a full synchronisation has completed."""
+        self.question = Watch(OperationId("watch-0"), as_client=as_client)
+        """The Watch to send to the leader; unchanged until it is answered."""
+        self.term = Term(0)
+        """The term of the leader from which `state` was copied."""
+        self.principal = ""
+        """The principal of this process's key, as the leader has told it."""
+        self._next: MirroredState | None = None
+        """The state being built by a full synchronisation."""
+        self._answers = 0
+
+    @property
+    def state(self) -> MirroredState:
+        """The state as of the latest response, without what `reader` may not see. So no endpoint needs a filter."""
+        if self._copy is not None:
+            return self._copy
+        if self.reader is None or self._state.access.sees_all(self.reader):
+            return self._state
+        if self._view is None or self._view[0] != self.reader:
+            self._view = (self.reader, finished(restricted(self._state, self.reader)))
+        return self._view[1]
+
+    def from_copy(self, reader: str, pieces: Pieces) -> Pieces:
+        """Pass on `pieces`. For all their steps, `state` is what `reader` may see at the first step of the result."""
+        answers = self._answers
+        if self._view is not None and self._view[0] == reader:
+            view = self._view[1]
+        else:
+            view = yield from restricted(self._state, reader)
+        if answers == self._answers:
+            self._view = (reader, view)
+        for holder in (*view.agents.values(), *view.frameworks.values()):
+            yield from holder.sum_up()
+        while True:
+            self._copy = view
+            try:
+                piece = next(pieces, None)
+            finally:
+                self._copy = None
+            if piece is None:
+                return
+            yield piece
+
+    @property
+    def access(self) -> Access:
+        return self._state.access
+
+    def take(self, changes: Changes) -> list[Event]:
+        """Apply a response and return its events in order. A stale response or an incomplete copy yields none."""
+        if changes.operation_id != self.question.operation_id:
+            return []
+        self._answers += 1
+        self._view = None
+        self.principal = changes.watcher or self.principal
+        next_id = OperationId(f"watch-{self._answers}")
+        self.question = Watch(next_id, changes.term, changes.position, changes.copied, self.question.as_client)
+        if changes.restarted:
+            self._next = MirroredState()
+        if self._next is None:
+            return _apply(self._state, changes)
+        _apply(self._next, changes)
+        if changes.copied:
+            return []
+        self._state, self._next, self.whole, self.term = self._next, None, True, changes.term
+        return [Restarted()]
+
+
+def _apply(state: MirroredState, changes: Changes) -> list[Event]:
+    """Apply updates, then deletions. As in Mesos, a returning agent's event follows those of its tasks."""
+    events: list[Event] = []
+    returned: list[Event] = []
+    removed: list[Event] = []
+    if changes.master is not None:
+        state.master = changes.master
+        state.access.load(changes.master.access or AccessTable())
+    for role in changes.roles:
+        state.put_role(role)
+    for framework in changes.frameworks:
+        (removed if framework.unregistered_us else events).extend(_framework(state, framework))
+    for agent in changes.agents:
+        (returned if agent.agent_id in state.agents else events).extend(_agent(state, agent))
+    for task in changes.tasks:
+        _task(state, task, events)
+    for executor in changes.executors:
+        state.put_executor(executor)
+    for offer in changes.offers:
+        state.put_offer(offer)
+    for usage in changes.usage:
+        state.put_usage(usage)
+    for number in changes.no_tasks:
+        state.drop_task(number)
+    for offer_id in changes.no_offers:
+        state.drop_offer(offer_id)
+    for key in changes.no_executors:
+        state.drop_executor(key)
+    for framework_id in changes.no_frameworks:
+        state.drop_framework(framework_id)
+    for agent_id in changes.no_agents:
+        state.drop_agent(agent_id)
+    return [*events, *returned, *removed]
+
+
+def _framework(state: MirroredState, row: FrameworkRow) -> list[Event]:
+    known = state.frameworks.get(row.framework_id)
+    before = None if known is None else known.row
+    state.put_framework(row)
+    if row.unregistered_us:
+        return [FrameworkRemoved(row)] if before is not None and not before.unregistered_us else []
+    if not row.registered_us:
+        return []
+    if before is None or not before.registered_us:
+        return [FrameworkAdded(row)]
+    again = row.reregistered_us != before.reregistered_us or row.info != before.info
+    return [FrameworkUpdated(row)] if again else []
+
+
+def _agent(state: MirroredState, row: AgentRow) -> list[Event]:
+    known = state.agents.get(row.agent_id)
+    before = None if known is None else known.row
+    state.put_agent(row)
+    was_there = before is not None and before.registered_us > 0
+    if row.registered_us and not was_there:
+        return [AgentAdded(row)]
+    return [AgentRemoved(row)] if was_there and row.state in COUNTED_OUT else []
+
+
+def _task(state: MirroredState, row: TaskRow, events: list[Event]) -> None:
+    if row.framework_id not in state.frameworks:
+        return  # the framework was dropped during the synchronisation
+    before = state.tasks.get(row.number)
+    state.put_task(row)
+    if before is not None:
+        if row.history != before.history:
+            events += [TaskUpdated(row, transition) for transition in _news(before.history, row.history)]
+        return
+    agent = state.agents.get(row.agent_id)
+    since_us = 0 if agent is None else max(agent.row.registered_us, agent.row.reregistered_us)
+    past = 1
+    if row.history[0][0] < since_us:  # the task was reported by a reregistering agent
+        while past < len(row.history) and row.history[past][0] <= since_us:
+            past += 1
+    events.append(TaskAdded(row, row.history[:past]))
+    events += [TaskUpdated(row, transition) for transition in row.history[past:]]
+
+
+def _news(before: tuple[Transition, ...], now: tuple[Transition, ...]) -> tuple[Transition, ...]:
+    """Return the transitions of `now` that follow the last one of `before`. Messages are not compared, because they can
+    grow. If that transition was evicted, return all later ones by time."""
+    last = before[-1]
+    for at in range(len(now) - 1, -1, -1):
+        if now[at][:3] == last[:3]:
+            return now[at + 1 :]
+    return tuple(transition for transition in now if transition[0] > last[0])

@@ -1,0 +1,151 @@
+"""Orders: changes that HTTP clients request and the leader carries out.
+
+An order is retried under the same operation id until a leader answers, so it takes effect once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US, Context, handles
+from ...actors.composition import timer
+from ...protocol.access import ORDER_RIGHTS
+from ...protocol.errors import LocalError
+from ...protocol.ids import Address, OperationId
+from ...protocol.message_sizes import encoded
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import OnBehalf
+from ...protocol.messages.http import HttpRequest
+from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
+from ...protocol.senders import Sender
+from .answers import answer
+from .errors import CallError
+from .mirroring.mirror import Mirror
+
+MAX_ORDERS = 10_000
+"""Limit on messages that await the leader's answer; further requests get 503."""
+SAY_AGAIN_US = 2 * SECOND_US
+PATIENCE_US = 60 * SECOND_US
+"""Timeout of an order, after which the client gets 503."""
+STATUSES = {"unauthorized": 403, "conflict": 409, "full": 503, "unavailable": 503}
+"""HTTP status for each refusal reason; the default is 400."""
+
+
+def status_of(reason: str) -> int:
+    """Return the HTTP status for a refusal, as Mesos' operator API has it."""
+    return STATUSES.get(reason, 400)
+
+
+class _Order:
+    """One request, which may need several messages."""
+
+    __slots__ = ("deadline_us", "problem", "request", "status_of", "success", "waiting")
+
+    def __init__(self, request: HttpRequest, deadline_us: int, success: int, status_of: Callable[[str], int]) -> None:
+        self.success = success
+        self.status_of = status_of
+        self.request = request
+        self.deadline_us = deadline_us
+        self.waiting: dict[OperationId, Message] = {}
+        self.problem: tuple[int, str] | None = None
+
+
+class Orders:
+    """Tracks and retries pending orders. `leader` returns the leader's address, or an empty one."""
+
+    def __init__(self, leader: Callable[[], Address], mirror: Mirror) -> None:
+        self._mirror = mirror
+        self._leader = leader
+        self._orders: dict[OperationId, _Order] = {}
+
+    def give(
+        self,
+        ctx: Context,
+        request: HttpRequest,
+        messages: Sequence[Any],
+        success: int = 200,
+        status_of: Callable[[str], int] = status_of,
+    ) -> None:
+        """Send `messages` to the leader and respond once all are answered: with `success`, or with `status_of` the
+        first refusal's reason.
+
+        The leader authorizes and audits each message as one of the client's. Raises CallError if one exceeds a limit of
+        the protocol, or too many orders are pending.
+        """
+        master, access = self._mirror.state.master, self._mirror.access
+        # With `as_client`, the process's own key is the client's.
+        audits = master is not None and master.access is not None and not self._mirror.question.as_client
+        kind = type(messages[0]).__name__ if messages else ""
+        if access.order_error(request.principal, kind):
+            if not messages or not (audits or kind == "Teardown"):
+                raise CallError(403, "403 Forbidden.")  # a leader of an older release would take the order as ours
+            if kind in ORDER_RIGHTS:
+                messages = messages[:1]  # one refusal is enough for the audit log, and fills no queue
+        try:
+            for message in messages:
+                encoded(kind, message)  # the leader's refusal of an unreadable message names no operation
+        except LocalError as error:
+            raise CallError(400, str(error)) from None
+        owners = (one.request.principal for one in self._orders.values())
+        if access.is_full_for(request.principal, len(self._orders) + len(messages) - 1, MAX_ORDERS, owners):
+            raise CallError(503, f"{len(self._orders)} orders wait for the leading master; try again later")
+        if not self._orders:  # restarting a running timer would postpone the retries of earlier orders
+            ctx.set_timer("orders", SAY_AGAIN_US)
+        order = _Order(replace(request, body=b"", headers={}), ctx.now_us + PATIENCE_US, success, status_of)
+        for message in messages:
+            operation_id = OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
+            own = replace(message, operation_id=operation_id)
+            order.waiting[operation_id] = (
+                OnBehalf(operation_id, request.principal, request.peer, own) if audits else own
+            )
+            self._orders[operation_id] = order
+        if not messages:
+            answer(ctx, request, 200, "")
+            return
+        self._say(ctx, order)
+
+    def _say(self, ctx: Context, order: _Order) -> None:
+        leader = self._leader()
+        for message in order.waiting.values() if leader else ():
+            ctx.send(leader, message)
+
+    @timer("orders")
+    def say_again(self, ctx: Context, _rest: str) -> None:
+        """Resend pending orders to the current leader, and fail those that timed out."""
+        for order in dict.fromkeys(self._orders.values()):
+            if ctx.now_us < order.deadline_us:
+                self._say(ctx, order)
+                continue
+            text = "No leading master has answered; whether it was done is not known"
+            for operation_id in list(order.waiting):
+                self._done(ctx, operation_id, (503, text))
+        if self._orders:
+            ctx.set_timer("orders", SAY_AGAIN_US)
+
+    @handles(OperationResult, sender=Sender.ASKED)
+    def on_result(self, ctx: Context, _sender: Address, message: OperationResult) -> None:
+        """Record the result of one message."""
+        if order := self._orders.get(message.operation_id):
+            problem = None if message.ok else (order.status_of(message.reason), message.text)
+            self._done(ctx, message.operation_id, problem)
+
+    def refused(self, ctx: Context, message: Refused) -> bool:
+        """Handle a refusal and return whether it concerns an order. After a leader change the order stays pending."""
+        order = self._orders.get(message.operation_id)
+        if order is None:
+            return False
+        if message.reason not in ASK_ELSEWHERE:
+            self._done(ctx, message.operation_id, (order.status_of(message.reason), message.text))
+        return True
+
+    def _done(self, ctx: Context, operation_id: OperationId, problem: tuple[int, str] | None) -> None:
+        order = self._orders.pop(operation_id, None)
+        if order is None:
+            return
+        del order.waiting[operation_id]
+        order.problem = order.problem or problem
+        if not order.waiting:
+            answer(ctx, order.request, *(order.problem or (order.success, "")))

@@ -1,0 +1,156 @@
+"""The agent's HTTP server: the master's server with flow control for streamed requests and responses."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import socket
+from collections.abc import Callable, Mapping
+
+from ....protocol.errors import ConfigError
+from ....protocol.ids import Address, Principal, local
+from ....protocol.messages.agent_api import AbortResponse, AwaitDrain, HttpDrained, ResumeBody
+from ....protocol.messages.base import Message
+from ....protocol.messages.http import HttpResponse
+from ....protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL
+from ....protocol.ports import Outlet
+from ....protocol.senders import Sender, may_send
+from .fair_queue import FairQueue
+from .http_connection import HttpConnection, Request
+from .http_server import Authenticate, HttpServer
+from .socket_holders import SocketHolders
+from .tls import NEEDS_TLS_TEXT, FirstBytes, Tls
+
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AwaitDrain, ResumeBody, AbortResponse), Sender.PORT)
+NATIVE_REGISTRATION = b"/mesos.internal.RegisterExecutorMessage "
+MAX_SEARCHES, SEARCH_PAUSE_S = 50, 0.2
+"""A native driver registers only once, perhaps before the agent knows its process id. So its search is repeated."""
+
+
+class _PacedConnection(HttpConnection):
+    streams_past_queue = True
+    is_full = False
+    on_drained: Callable[[], None] | None = None
+
+    holders: SocketHolders | None = None
+    """Set until the first bytes arrive, which wait for a search unless they carry credentials."""
+
+    def data_received(self, data: bytes) -> None:
+        holders, self.holders = self.holders, None
+        if holders is None or b"\nauthorization:" in data.partition(b"\r\n\r\n")[0].lower():
+            super().data_received(data)
+        else:
+            self.hold("search")
+            self._search(holders, data, MAX_SEARCHES if NATIVE_REGISTRATION in data.partition(b"\r\n")[0] else 1)
+
+    def _search(self, holders: SocketHolders, data: bytes, searches: int) -> None:
+        if not self.transport.is_closing():
+            holders.search(self, functools.partial(self._searched, holders, data, searches - 1))
+
+    def _searched(self, holders: SocketHolders, data: bytes, searches: int) -> None:
+        if searches and self not in holders.found:
+            self._loop.call_later(SEARCH_PAUSE_S, self._search, holders, data, searches)
+        elif not self.transport.is_closing():
+            self.release("search")
+            self.data_received(data)
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self.is_full = True
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        self.is_full = False
+        self.report_drain()
+
+    def report_drain(self) -> None:
+        if self.on_drained is not None and not self.is_full:
+            self.on_drained()
+            self.on_drained = None
+
+
+class AgentServer(HttpServer):
+    """The port `http` of an agent. Requests go to the actor `agent`. `holders` is None in a cluster without keys.
+    Executors never need `tls`: their libraries cannot use it, and they are on this host."""
+
+    actor = local("agent")
+
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        authenticate: Authenticate,
+        holders: SocketHolders | None = None,
+        tls: Tls | None = None,
+        queue: FairQueue | None = None,
+    ) -> None:
+        super().__init__(host, port, authenticate, queue)
+        self._tls = tls
+        self._first_bytes: FirstBytes | None = None
+        self._holders = holders
+
+    def start(self, outlet: Outlet) -> None:
+        """Raises ConfigError if the address cannot be used."""
+        try:
+            super().start(outlet)
+        except ConfigError as error:
+            raise ConfigError(f"{error} with --agent-http-port") from None
+
+    def _serve(self, listening: socket.socket) -> None:
+        if self._tls is None:
+            super()._serve(listening)
+        else:
+            self._first_bytes = FirstBytes(listening, self._tls, self.take)
+
+    def close(self) -> None:
+        if self._first_bytes is not None:
+            self._first_bytes.close()
+            self._first_bytes = None
+        super().close()
+
+    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+        needs_tls = (
+            self._tls is not None and self._tls.required and not request.principal.startswith(EXECUTOR_PRINCIPAL)
+        )
+        if needs_tls and connection.transport.get_extra_info("ssl_object") is None:
+            refusal = HttpResponse(exchange, 400, body=NEEDS_TLS_TEXT)
+            asyncio.get_running_loop().call_soon(self.on_message, self.actor, "", LOCAL, refusal)
+        else:
+            super().dispatch(exchange, connection, request)
+
+    def _connection(self) -> HttpConnection:
+        connection = _PacedConnection(self, self._today, self._turns, self._queue)
+        connection.holders = self._holders
+        return connection
+
+    def closed(self, connection: HttpConnection) -> None:
+        super().closed(connection)
+        if self._holders is not None:
+            self._holders.forget(connection)
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not isinstance(message, AwaitDrain | ResumeBody | AbortResponse) or not may_send(
+            ACCEPTS, principal, message
+        ):
+            super().on_message(sender, cause, principal, message)
+            return
+        connection = self._connections.get(message.exchange)
+        if not isinstance(connection, _PacedConnection):
+            return
+        if isinstance(message, AwaitDrain):
+            connection.on_drained = functools.partial(self._outlet.send, sender, HttpDrained(message.exchange))
+            connection.report_drain()
+        elif isinstance(message, ResumeBody):
+            connection.release("body")
+        else:
+            connection.close()
+
+    def body(self, exchange: int, data: bytes, last: bool) -> None:
+        if exchange in self._connections:
+            self._connections[exchange].hold("body")
+            super().body(exchange, data, last)
+
+    def disconnect_clients(self) -> None:
+        """Close all connections, so that executors subscribe again with a restarted actor."""
+        for connection in list(self._accounts.principals):
+            connection.close()

@@ -1,0 +1,42 @@
+"""The port that measures the load and memory of the gateway's host."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+
+import psutil
+
+from ....protocol.ids import Address, Principal
+from ....protocol.messages.base import Message
+from ....protocol.messages.gateway import HostLoad, MeasureHost
+from ....protocol.ports import Outlet
+from ....protocol.senders import Sender, may_send
+
+ACCEPTS: dict[type[Message], Sender] = {MeasureHost: Sender.PORT}
+
+
+class HostLoadPort:
+    """Answers each MeasureHost. `measure` returns further metrics by name."""
+
+    def __init__(self, measure: Callable[[], dict[str, float]] = dict) -> None:
+        self._measure = measure
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not isinstance(message, MeasureHost) or not may_send(ACCEPTS, principal, message):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+            return
+        memory = psutil.virtual_memory()
+        load = HostLoad(
+            message.exchange, *os.getloadavg(), os.cpu_count() or 1, memory.free, memory.total, self._measure()
+        )
+        self._outlet.send(sender, load, cause)
+
+    def on_flush(self) -> None:
+        """Do nothing: this port has no buffer."""
+
+    def close(self) -> None:
+        """Do nothing: this port holds no resources."""

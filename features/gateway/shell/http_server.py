@@ -1,0 +1,242 @@
+"""The HTTP server's port: sends requests to the process's `gateway` actor, and writes that actor's responses."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import socket
+from collections import Counter
+from collections.abc import Callable, Mapping
+from email.utils import formatdate
+from ssl import SSLContext
+from typing import Any
+
+from ....protocol.errors import ConfigError
+from ....protocol.ids import Address, Principal, local
+from ....protocol.messages.access import PauseTeam
+from ....protocol.messages.base import Message
+from ....protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
+from ....protocol.ports import Outlet
+from ....protocol.senders import Sender, may_send
+from ....transport.zmq_sockets import limit_unsent
+from .accounts import Accounts
+from .driver_marks import save_first_packets
+from .fair_queue import FairQueue
+from .handshakes import Handshakes
+from .http_connection import HttpConnection, Request
+from .paced_input import InputTurns
+
+BACKLOG = 1_024
+"""Length of the kernel's accept queue."""
+REVIEW_S = 2.0
+"""Interval at which open connections are authenticated again, so that revoking a secret also ends its streams."""
+HANDSHAKE_TIMEOUT_S = 10.0
+ACCEPTS: Mapping[type[Message], Sender] = {
+    HttpResponse: Sender.PORT,
+    HttpChunks: Sender.PORT,
+    PauseTeam: Sender.KEY_HOLDER,
+}
+
+Authenticate = Callable[[Mapping[str, str], HttpConnection], Principal]
+"""Returns the principal for a request's headers and connection; empty if credentials are missing or wrong."""
+
+
+class HttpServer:
+    """Listens on `host` and `port` (0: any free port). With an empty `host`, connections come only from `take`."""
+
+    actor = local("gateway")
+    """The actor that receives the requests."""
+
+    def __init__(self, host: str, port: int, authenticate: Authenticate, queue: FairQueue | None = None) -> None:
+        self._queue = queue
+        self._place = (host, port)
+        self._authenticate = authenticate
+        self._exchanges = itertools.count(1)
+        self._connections: dict[int, HttpConnection] = {}
+        self._accounts = Accounts(self._count_closed)
+        self._turns = InputTurns(
+            lambda connection: self._accounts.principals.get(connection, ""),
+            lambda: queue is not None and queue.has_teams(),
+        )
+        #: The headers of each connection's latest authenticated request.
+        self._credentials: dict[HttpConnection, Mapping[str, str]] = {}
+        #: The latest Authorization header of each connection with its principal, valid until the next review.
+        self._verified_headers: dict[HttpConnection, tuple[str, Principal]] = {}
+        #: Connections aborted since the last review, by principal and cause.
+        self._aborted: Counter[tuple[Principal, str]] = Counter()
+        self._next_review: asyncio.TimerHandle | None = None
+        self._listening: socket.socket | None = None
+        self._server: asyncio.Task[asyncio.Server] | None = None
+        self._handshakes = Handshakes(self._connect)
+        self._date = (-1, "")
+
+    @property
+    def port(self) -> int:
+        """The listening port; 0 before `start`."""
+        return 0 if self._listening is None else int(self._listening.getsockname()[1])
+
+    # -- the port -----------------------------------------------------------------------------------------------------
+
+    def start(self, outlet: Outlet) -> None:
+        """Raises ConfigError when the address cannot be used."""
+        self._outlet = outlet
+        host, port = self._place
+        if not host:
+            return
+        try:
+            family = socket.AF_INET6 if ":" in host else socket.AF_INET
+            self._listening = socket.create_server((host, port), family=family, backlog=BACKLOG)
+        except OSError as error:
+            raise ConfigError(
+                f"http: {host}:{port} cannot be listened on: {error.strerror}; choose another port"
+            ) from None
+        limit_unsent(self._listening)
+        save_first_packets(self._listening)
+        self._serve(self._listening)
+
+    def _serve(self, listening: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        self._server = loop.create_task(loop.create_server(self._connection, sock=listening))
+
+    def take(self, accepted: socket.socket, tls: SSLContext | None = None) -> None:
+        """Serve a connection that was accepted elsewhere, with TLS if `tls` is given."""
+        if tls is None:
+            self._connect(accepted, None)
+        else:
+            self._handshakes.add(accepted, tls)
+
+    def _connect(self, accepted: socket.socket, tls: SSLContext | None) -> asyncio.Task[Any]:
+        loop = asyncio.get_running_loop()
+        timeout_s = None if tls is None else HANDSHAKE_TIMEOUT_S
+        task = loop.create_task(
+            loop.connect_accepted_socket(self._connection, accepted, ssl=tls, ssl_handshake_timeout=timeout_s)
+        )
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())  # the client may have gone
+        return task
+
+    @property
+    def waiting_requests(self) -> int:
+        """The number of requests that wait in the fair queue."""
+        return 0 if self._queue is None else self._queue.waiting
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not may_send(ACCEPTS, principal, message):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, HttpResponse):
+            connection = self._connections.get(message.exchange)
+            if connection is not None:
+                if not message.more:
+                    del self._connections[message.exchange]
+                connection.respond(message.status, message.headers, message.body, message.more, message.blocks)
+        elif isinstance(message, HttpChunks):
+            connection = self._connections.get(message.exchange)
+            if connection is not None:
+                if message.last:
+                    del self._connections[message.exchange]
+                connection.write(message.chunks, message.last, message.blocks)
+        elif isinstance(message, PauseTeam) and self._queue is not None:
+            self._queue.pause(message.team, message.pause_us / 1e6)
+
+    def on_flush(self) -> None:
+        """Do nothing: responses are written immediately."""
+
+    def close(self) -> None:
+        self._handshakes.close()
+        if self._next_review is not None:
+            self._next_review.cancel()
+        for connection in list(self._accounts.principals):
+            connection.close()
+        if self._server is not None:
+            self._server.cancel()
+            if self._server.done() and not self._server.cancelled() and self._server.exception() is None:
+                self._server.result().close()
+        if self._listening is not None:
+            self._listening.close()
+
+    # -- connections --------------------------------------------------------------------------------------------------
+
+    def _connection(self) -> HttpConnection:
+        return HttpConnection(self, self._today, self._turns, self._queue)
+
+    def _today(self) -> str:
+        second = self._outlet.now_us() // 1_000_000
+        if second != self._date[0]:
+            self._date = (second, formatdate(second, usegmt=True))
+        return self._date[1]
+
+    def opened(self, connection: HttpConnection) -> None:
+        self._accounts.assign(connection, Principal(""))
+        self._schedule_review()
+
+    def closed(self, connection: HttpConnection) -> None:
+        self._accounts.remove(connection)
+        self._credentials.pop(connection, None)
+        self._verified_headers.pop(connection, None)
+
+    def identify(self, connection: HttpConnection, request: Request) -> Principal:
+        header = request.headers.get("authorization")
+        known, principal = self._verified_headers.get(connection, ("", Principal("")))
+        if not header or header != known:
+            principal = self._authenticate(request.headers, connection)
+            if header and principal:
+                self._verified_headers[connection] = (header, principal)
+        if principal:
+            account = principal if self._queue is None else Principal(self._queue.account_of(principal))
+            self._accounts.assign(connection, account)
+        return principal
+
+    def grown(self, connection: HttpConnection) -> None:
+        self._accounts.measure(connection)
+
+    def _count_closed(self, principal: Principal, cause: str) -> None:
+        self._aborted[principal, cause] += 1
+
+    def _schedule_review(self) -> None:
+        if self._next_review is None and self._accounts.principals:
+            self._next_review = asyncio.get_running_loop().call_later(REVIEW_S, self._review)
+
+    def _review(self) -> None:
+        """Abort connections whose credentials were revoked, and log all aborted connections."""
+        self._verified_headers.clear()
+        for connection, headers in self._credentials.items():
+            if connection in self._accounts.principals and not self._authenticate(headers, connection):
+                self._count_closed(self._accounts.principals[connection], "revoked")
+                connection.abort()
+        for (principal, cause), count in self._aborted.items():
+            self._outlet.log("http_connections_closed", "warning", principal=principal, why=cause, count=count)
+        self._aborted.clear()
+        self._next_review = None
+        self._schedule_review()
+
+    def begin(self, connection: HttpConnection, request: Request) -> int:
+        exchange = next(self._exchanges)
+        self._connections[exchange] = connection
+        if request.principal:
+            self._credentials[connection] = request.headers
+        self.dispatch(exchange, connection, request)
+        return exchange
+
+    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+        """Send the request to the actor."""
+        self._outlet.send(
+            self.actor,
+            HttpRequest(
+                exchange,
+                request.method,
+                request.path,
+                request.query,
+                request.headers,
+                bytes(request.body),
+                request.more,
+                request.principal,
+                connection.here,
+                connection.peer[0],
+            ),
+        )
+
+    def body(self, exchange: int, data: bytes, last: bool) -> None:
+        self._outlet.send(self.actor, HttpBody(exchange, data, last))
+
+    def gone(self, exchange: int) -> None:
+        if self._connections.pop(exchange, None) is not None:
+            self._outlet.send(self.actor, HttpGone(exchange))

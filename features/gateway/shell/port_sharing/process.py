@@ -1,0 +1,297 @@
+"""The sharing process: accepts connections and dispatches each by its first byte.
+
+The process exits when the master closes the control socket. It ignores termination signals sent to the whole service,
+so that the master's final messages still reach its peers.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import select
+import signal
+import socket
+import sys
+import time
+
+from .....transport.handshakes import Handshakes
+from .relay import Relay, shared_counters
+
+ZMTP = b"\xff"
+"""The first byte of every ZeroMQ connection since ZMTP 2.0. Neither HTTP nor TLS starts with it."""
+SILENT_S = 10.0
+"""A connection that is still silent or undispatched after this time is closed. Equals ZeroMQ's handshake timeout."""
+RETRY_S = 0.02
+"""Delay before a failed dispatch or accept is retried."""
+LINGER_S = 1.0
+"""Time allowed for flushing the master's output after it exits."""
+REPORT_S = 10.0
+"""Interval at which closed connections are reported to the master."""
+ACCEPTS_A_TURN = 64
+_NO_ROOM = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ETOOMANYREFS)
+_TEXT = b"this master's HTTP gateway is not running\n"
+_UNAVAILABLE = (
+    b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nRetry-After: 5\r\n"
+    b"Connection: close\r\n\r\n%s"
+) % (len(_TEXT), _TEXT)
+
+
+class Newcomer:
+    """An accepted connection that has not been dispatched yet."""
+
+    __slots__ = ("first", "since_s", "socket")
+
+    def __init__(self, connection: socket.socket, since_s: float) -> None:
+        self.socket = connection
+        self.since_s = since_s
+        #: The first byte; empty until it arrives.
+        self.first = b""
+
+
+class SharingProcess:
+    """The event loop of the sharing process.
+
+    `public` is the listening TCP socket, `gateways` the listening unix socket for gateways, and `control` a socket to
+    the master. `master` names the unix socket of the master's ZeroMQ. `limit` is the limit on file descriptors.
+    `received_bytes` are the relay's counters, which the master reads.
+    """
+
+    def __init__(
+        self,
+        public: socket.socket,
+        gateways: socket.socket,
+        control: socket.socket,
+        master: str,
+        limit: int,
+        received_bytes: memoryview,
+    ) -> None:
+        self._public = public
+        self._gateways_in = gateways
+        self._control = control
+        self._master = master
+        self._epoll = select.epoll()
+        self._relay = Relay(self._epoll, received_bytes)
+        #: By descriptor, oldest first.
+        self._newcomers: dict[int, Newcomer] = {}
+        self._silent = Handshakes(limit)
+        #: Newcomers whose dispatch must be retried, by descriptor.
+        self._held: dict[int, Newcomer] = {}
+        self._offer_again_s = 0.0
+        self._gateways: dict[int, socket.socket] = {}
+        #: When to resume accepting after descriptors ran out; 0 while accepting.
+        self._accept_again_s = 0.0
+        #: Number of closed newcomers by reason, for the next report.
+        self._closed: dict[str, int] = {}
+        self._report_s = 0.0
+        for one in (public, gateways, control):
+            one.setblocking(False)
+            self._epoll.register(one, select.EPOLLIN)
+
+    def run(self) -> None:
+        """Run until the master has exited and its output is flushed."""
+        ends = self._relay.ends
+        while True:
+            for descriptor, events in self._epoll.poll(self._timeout_s()):
+                end = ends.get(descriptor)
+                if end is not None:
+                    self._relay.on_event(end, events)  # first: nearly all events are of this kind
+                elif descriptor in self._newcomers:
+                    self._look_at(self._newcomers[descriptor])
+                elif descriptor == self._public.fileno():
+                    self._accept()
+                elif descriptor == self._control.fileno():
+                    self._finish()
+                    return
+                elif descriptor == self._gateways_in.fileno():
+                    self._meet_gateway()
+                elif descriptor in self._gateways:
+                    self._lose_gateway(descriptor)
+            self._on_time()
+
+    # -- who comes --------------------------------------------------------------------------------------------------
+
+    def _accept(self) -> None:
+        for _ in range(ACCEPTS_A_TURN):
+            try:
+                connection, _ = self._public.accept()
+            except OSError as error:
+                if error.errno != errno.EAGAIN and error.errno in _NO_ROOM:
+                    self._epoll.unregister(self._public)
+                    self._accept_again_s = time.monotonic() + RETRY_S
+                    self._close_oldest(1)
+                if error.errno in _NO_ROOM:
+                    return
+                continue  # the client has already disconnected
+            connection.setblocking(False)
+            descriptor = connection.fileno()
+            try:
+                self._epoll.register(descriptor, select.EPOLLIN)
+            except OSError:  # the kernel has no memory for another watch
+                connection.close()
+                continue
+            newcomer = self._newcomers[descriptor] = Newcomer(connection, time.monotonic())
+            if self._silent.accepted(descriptor):
+                self._close_oldest(len(self._silent.surplus()))
+            if descriptor in self._newcomers:
+                self._look_at(newcomer)
+
+    def _look_at(self, newcomer: Newcomer) -> None:
+        """Peek at the first byte and dispatch the connection."""
+        if newcomer.first:
+            return  # a stale event
+        try:
+            newcomer.first = newcomer.socket.recv(1, socket.MSG_PEEK)
+        except BlockingIOError:
+            return
+        except OSError:
+            newcomer.first = b""
+        if not newcomer.first:
+            self._forget(newcomer).close()
+            return
+        # Unregister now: epoll keeps reporting a closed descriptor while another process holds a copy.
+        self._epoll.unregister(newcomer.socket)
+        if not self._give(newcomer):
+            self._held[newcomer.socket.fileno()] = newcomer
+
+    def _forget(self, newcomer: Newcomer) -> socket.socket:
+        descriptor = newcomer.socket.fileno()
+        self._silent.over(descriptor)
+        self._held.pop(descriptor, None)
+        del self._newcomers[descriptor]
+        return newcomer.socket
+
+    def _give(self, newcomer: Newcomer) -> bool:
+        """Dispatch the connection. Returns False if the receiver cannot take it now."""
+        return self._give_to_master(newcomer) if newcomer.first == ZMTP else self._give_to_gateway(newcomer)
+
+    def _give_to_master(self, newcomer: Newcomer) -> bool:
+        inner = None
+        try:
+            inner = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            # The name is for `received_bytes` and `peer_address` in transport/zmq_sockets.py.
+            inner.bind(f"\0{newcomer.socket.fileno()}:{os.urandom(8).hex()} {newcomer.socket.getpeername()[0]}")
+            inner.connect(self._master)
+        except OSError as error:
+            if inner is not None:
+                inner.close()
+            if error.errno in _NO_ROOM:
+                return False
+            self._forget(newcomer).close()  # the master is ending, or the client has left
+            return True
+        self._relay.join(self._forget(newcomer), inner)
+        return True
+
+    def _give_to_gateway(self, newcomer: Newcomer) -> bool:
+        for descriptor, gateway in list(self._gateways.items()):
+            try:
+                socket.send_fds(gateway, [b"\0"], [newcomer.socket.fileno()])
+            except OSError as error:
+                if error.errno not in _NO_ROOM:
+                    self._lose_gateway(descriptor)
+                continue
+            self._forget(newcomer).close()
+            return True
+        return False
+
+    # -- gateways ---------------------------------------------------------------------------------------------------
+
+    def _meet_gateway(self) -> None:
+        with contextlib.suppress(OSError):  # the gateway has gone, or stays queued until a descriptor is free
+            gateway, _ = self._gateways_in.accept()
+            gateway.setblocking(False)
+            self._gateways[gateway.fileno()] = gateway
+            self._epoll.register(gateway, select.EPOLLIN)
+            self._offer_again_s = 0.0
+
+    def _lose_gateway(self, descriptor: int) -> None:
+        """Drop a gateway. Gateways never write, so a readable socket means that it has exited."""
+        self._gateways.pop(descriptor).close()
+
+    # -- time -------------------------------------------------------------------------------------------------------
+
+    def _timeout_s(self) -> float | None:
+        times = []
+        if self._held or self._accept_again_s:
+            times.append(RETRY_S)
+        if self._newcomers:
+            times.append(next(iter(self._newcomers.values())).since_s + SILENT_S - time.monotonic())
+        if self._closed:
+            times.append(self._report_s - time.monotonic())
+        return max(0.001, min(times)) if times else None
+
+    def _on_time(self) -> None:
+        if not (self._newcomers or self._closed or self._accept_again_s):
+            return
+        now_s = time.monotonic()
+        if self._accept_again_s and now_s >= self._accept_again_s:
+            self._accept_again_s = 0.0
+            self._epoll.register(self._public, select.EPOLLIN)
+        if self._held and now_s >= self._offer_again_s:
+            self._offer_again_s = now_s + RETRY_S
+            for newcomer in list(self._held.values()):
+                self._give(newcomer)
+        while self._newcomers:
+            oldest = next(iter(self._newcomers.values()))
+            if now_s - oldest.since_s < SILENT_S:
+                break
+            self._turn_away(oldest)
+        if self._closed and now_s >= self._report_s:
+            self._report_s = now_s + REPORT_S
+            with contextlib.suppress(OSError):  # the master is busy: drop this report
+                self._control.send(" ".join(f"{why}={count}" for why, count in self._closed.items()).encode())
+            self._closed.clear()
+
+    def _close_oldest(self, count: int) -> None:
+        """Close the `count` oldest newcomers to free descriptors."""
+        for newcomer in list(self._newcomers.values())[:count]:
+            self._count("crowded")
+            self._forget(newcomer).close()
+
+    def _count(self, why: str) -> None:
+        self._closed[why] = self._closed.get(why, 0) + 1
+
+    def _turn_away(self, newcomer: Newcomer) -> None:
+        """Close a connection that timed out. An HTTP client gets 503 first."""
+        connection = self._forget(newcomer)
+        if newcomer.first:
+            self._count("master" if newcomer.first == ZMTP else "gateway")
+        with connection, contextlib.suppress(OSError):
+            if newcomer.first.isalpha():
+                connection.recv(1 << 16)  # unread input would make the kernel reset the connection
+                connection.send(_UNAVAILABLE)
+                connection.shutdown(socket.SHUT_WR)
+
+    # -- the end ----------------------------------------------------------------------------------------------------
+
+    def _finish(self) -> None:
+        """Release the port after the master has exited, then flush the relays."""
+        for one in (self._public, self._gateways_in, self._control):
+            with contextlib.suppress(FileNotFoundError):  # the port is unregistered while accepting is paused
+                self._epoll.unregister(one)
+        for one in (self._public, self._gateways_in, *self._gateways.values()):
+            one.close()
+        for newcomer in list(self._newcomers.values()):
+            self._forget(newcomer).close()
+        until_s = time.monotonic() + LINGER_S
+        while self._relay.ends and (left_s := until_s - time.monotonic()) > 0:
+            for descriptor, events in self._epoll.poll(left_s):
+                end = self._relay.ends.get(descriptor)
+                if end is not None:
+                    self._relay.on_event(end, events)
+        self._relay.close()
+
+
+def main() -> None:
+    """Run as `PUBLIC GATEWAYS CONTROL COUNTERS MASTER`: four descriptors and the name of a unix socket."""
+    import gc
+    import resource
+
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    public, gateways, control = (socket.socket(fileno=int(text)) for text in sys.argv[1:4])
+    for one in (public, gateways, control):
+        os.set_inheritable(one.fileno(), False)
+    gc.freeze()
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    SharingProcess(public, gateways, control, "\0" + sys.argv[5], limit, shared_counters(int(sys.argv[4]))).run()

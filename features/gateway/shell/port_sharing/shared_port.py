@@ -1,0 +1,185 @@
+"""The master's side of a shared port: owns the listening sockets and supervises the sharing process.
+
+The sockets stay open while that process restarts, so new connections wait in the kernel's accept queue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import secrets
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import mesos_actor
+
+from .....runtime.logs import Log
+from .....transport.settings import TransportSettings
+from .....transport.zmq_sockets import cannot_listen, limit_unsent
+from ..driver_marks import save_first_packets
+from .accepted import GATEWAY_SOCKET, opened_directory
+from .relay import shared_counters
+
+TAKEN_S = 1.0
+"""How long to retry a port that is in use: a killed master's sharing process needs a moment to release it."""
+TRY_AGAIN_S = 0.01
+START_AGAIN_S = 1.0
+"""Minimum interval between two starts of the process."""
+END_S = 3.0
+"""Timeout for the process to exit. On an idle host it needs at most a second."""
+GATEWAYS = 8
+"""Gateways that may wait to be accepted."""
+
+_CLOSED = {
+    "crowded": "few file descriptors are left: the oldest connections that have said nothing yet are closed",
+    "gateway": "no HTTP gateway took these connections within ten seconds",
+    "master": "this master did not take these connections within ten seconds",
+}
+"""The log text for each reason that the process reports for closing connections."""
+
+
+class SharedPort:
+    """Listens on a master's public `port`. The master's ZeroMQ socket must bind to `inner`."""
+
+    def __init__(self, listen: str, log: Log, settings: TransportSettings | None = None) -> None:
+        """`listen`: `tcp://host:port`, port 0: any free one. Raises ConfigError when it cannot be used."""
+        settings = settings or TransportSettings()
+        self._log = log
+        self._public = _listening(listen, settings)
+        self.port: int = self._public.getsockname()[1]
+        # An abstract socket needs no path or cleanup. ZeroMQ admits only this user to it.
+        self._name = f"mesos-actor-{self.port}-{secrets.token_hex(8)}"
+        self.inner = f"ipc://@{self._name}"
+        self._counters = os.fdopen(os.memfd_create("received-bytes"), "rb")
+        self.received_bytes = shared_counters(self._counters.fileno())
+        """What each of the process's descriptors has received, for `ZmqTransport.relayed_bytes`."""
+        self._gateways: socket.socket | None = None
+        self._socket_file: Path | None = None
+        self._control: socket.socket | None = None
+        self._process: subprocess.Popen[bytes] | None = None
+        self._started_s = 0.0
+        self._again: asyncio.TimerHandle | None = None
+
+    @property
+    def pid(self) -> int:
+        """The process's id; 0 when there is none."""
+        return self._process.pid if self._process is not None else 0
+
+    def start(self, directory: Path) -> None:
+        """Start serving, with the gateway's socket in `directory`. Needs a running event loop. Raises OSError."""
+        self._socket_file = directory / GATEWAY_SOCKET
+        self._socket_file.unlink(missing_ok=True)
+        self._gateways = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        os.fchmod(self._gateways.fileno(), 0o600)  # any process that connects receives clients' requests
+        with opened_directory(directory) as short:
+            self._gateways.bind(f"{short}/{GATEWAY_SOCKET}")
+        self._gateways.listen(GATEWAYS)
+        self._start_process()
+
+    def close(self) -> None:
+        """Release the port and wait for the process to flush the master's output."""
+        if self._again is not None:
+            self._again.cancel()
+        self._public.close()
+        self._counters.close()
+        if self._gateways is not None:
+            self._gateways.close()
+        if self._socket_file is not None:
+            self._socket_file.unlink(missing_ok=True)
+        if self._control is not None:
+            asyncio.get_running_loop().remove_reader(self._control)
+            self._control.close()
+            self._control = None
+        if self._process is not None:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._process.wait(END_S)
+            self._process.kill()
+            self._process.wait()
+            self._process = None
+
+    # -- its process ------------------------------------------------------------------------------------------------
+
+    def _start_process(self) -> None:
+        assert self._gateways is not None
+        self._started_s = time.monotonic()
+        self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._control.setblocking(False)
+        descriptors = [one.fileno() for one in (self._public, self._gateways, theirs, self._counters)]
+        packages = str(Path(mesos_actor.__file__).parents[1])
+        program = f"import sys; sys.path.append({packages!r}); from {__package__}.process import main; main()"
+        command = [sys.executable, "-I", "-S", "-X", "utf8", "-c", program, *map(str, descriptors), self._name]
+        try:
+            with theirs:
+                self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=descriptors)
+        except OSError as error:  # no memory or no process left on this host
+            self._control.close()
+            self._control = None
+            self._log.event("error", "port_sharing_failed", {"port": self.port, "text": str(error)})
+            self._start_later()
+            return
+        asyncio.get_running_loop().add_reader(self._control, self._on_control)
+
+    def _start_later(self) -> None:
+        delay_s = max(0.0, self._started_s + START_AGAIN_S - time.monotonic())
+        self._again = asyncio.get_running_loop().call_later(delay_s, self._start_process)
+
+    def _on_control(self) -> None:
+        assert self._control is not None and self._process is not None
+        try:
+            data = self._control.recv(1 << 12)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if data:
+            self._tell(data.decode())
+            return
+        asyncio.get_running_loop().remove_reader(self._control)
+        self._control.close()
+        self._control = None
+        self._process.kill()  # its socket is closed: it is ending anyway
+        status = self._process.wait()
+        self._process = None
+        text = "connections through the port were cut, and come back by themselves; its process is started again"
+        self._log.event("error", "port_sharing_ended", {"port": self.port, "status": status, "text": text})
+        self._start_later()
+
+    def _tell(self, closed: str) -> None:
+        for item in closed.split():
+            why, _, count = item.partition("=")
+            fields = {"port": self.port, "count": int(count), "text": _CLOSED[why]}
+            self._log.event("warning", "port_connections_closed", fields)
+
+
+def _listening(listen: str, settings: TransportSettings) -> socket.socket:
+    """The listening socket, with options that accepted connections inherit. Raises ConfigError."""
+    host, _, port = listen.removeprefix("tcp://").rpartition(":")
+    host = host.strip("[]")
+    until_s = time.monotonic() + TAKEN_S
+    while True:
+        try:
+            family, _, _, _, place = socket.getaddrinfo(host, int(port), type=socket.SOCK_STREAM)[0]
+            both = family == socket.AF_INET6 and host == "::"
+            found = socket.create_server(place[:2], family=family, backlog=settings.backlog, dualstack_ipv6=both)
+            break
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE or time.monotonic() > until_s:
+                raise cannot_listen(listen, error) from error
+        time.sleep(TRY_AGAIN_S)
+    interval_s = max(1, settings.heartbeat_interval_ms // 1_000)
+    found.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in (
+        (socket.TCP_NODELAY, 1),
+        (socket.TCP_KEEPIDLE, interval_s),
+        (socket.TCP_KEEPINTVL, interval_s),
+        (socket.TCP_USER_TIMEOUT, settings.heartbeat_timeout_ms),
+    ):
+        found.setsockopt(socket.IPPROTO_TCP, option, value)
+    limit_unsent(found)
+    save_first_packets(found)
+    return found

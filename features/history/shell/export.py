@@ -1,0 +1,102 @@
+"""Writes history rows as CSV or Parquet, page by page. Times become timestamps in UTC, and durations become seconds."""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, TextIO
+
+from ....protocol.errors import InvalidInput, StorageError
+
+Row = Mapping[str, Any]
+Write = Callable[[Sequence[Row]], None]
+Columns = Mapping[str, type]
+"""The name of each field of a row, and its type: str, int or float."""
+
+EPOCH = datetime.fromtimestamp(0, UTC)
+MAX_TIME_US = 250_000_000_000 * 1_000_000
+"""Later times, which only a wrong clock gives, do not fit a datetime."""
+DURATIONS = ("elapsed_us",)
+FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
+ROW_GROUP_ROWS = 20_000
+
+
+def _exported(name: str, kind: type) -> tuple[str, type]:
+    if not name.endswith("_us"):
+        return name, kind
+    return (name.removesuffix("_us") + "_s", float) if name in DURATIONS else (name.removesuffix("_us"), datetime)
+
+
+def _value(name: str, value: Any) -> Any:
+    if name in DURATIONS:
+        return value / 1e6
+    if name.endswith("_us"):
+        return EPOCH + timedelta(microseconds=value) if 0 < value < MAX_TIME_US else None
+    return value
+
+
+def _csv_cell(value: Any) -> Any:
+    if isinstance(value, datetime):
+        return value.isoformat(timespec="microseconds")
+    # Users choose names and messages, and a spreadsheet would run such a cell as a formula.
+    return f"'{value}" if isinstance(value, str) and value.startswith(FORMULA_STARTS) else value
+
+
+def _csv_writer(file: TextIO, columns: Columns) -> Write:
+    writer = csv.writer(file)
+    writer.writerow(_exported(*column)[0] for column in columns.items())
+    return lambda rows: writer.writerows([_csv_cell(_value(name, row.get(name))) for name in columns] for row in rows)
+
+
+@contextlib.contextmanager
+def _parquet_writer(path: Path, columns: Columns) -> Iterator[Write]:
+    try:
+        import pyarrow as pa
+        from pyarrow import parquet
+    except ImportError as error:
+        raise InvalidInput(f"--export: {error}; in a checkout, run: pip install '.[parquet]'") from None
+    types = {str: pa.string(), int: pa.int64(), float: pa.float64(), datetime: pa.timestamp("us", "UTC")}
+    schema = pa.schema([(name, types[kind]) for name, kind in (_exported(*column) for column in columns.items())])
+    waiting: list[Row] = []
+
+    def write(rows: Sequence[Row], least: int = ROW_GROUP_ROWS) -> None:
+        waiting.extend(rows)
+        if len(waiting) >= least:
+            writer.write_table(
+                pa.table([[_value(name, row.get(name)) for row in waiting] for name in columns], schema=schema)
+            )
+            waiting.clear()
+
+    with parquet.ParquetWriter(path, schema) as writer:
+        yield write
+        write((), least=1)
+
+
+@contextlib.contextmanager
+def exporting(target: str, columns: Columns) -> Iterator[Write]:
+    """Yield a function that appends rows to a `.csv` or `.parquet` file; `-` is CSV on standard output. The file gets
+    its name only if the block succeeds. Raises InvalidInput, StorageError."""
+    if target == "-":
+        yield _csv_writer(sys.stdout, columns)
+        return
+    path = Path(target)
+    if path.suffix not in (".csv", ".parquet"):
+        raise InvalidInput(f"--export: {target!r} has no known format; name a .csv or .parquet file, or - for CSV")
+    partial = path.with_name(f".{path.name}.partial")
+    try:
+        if path.suffix == ".csv":
+            with partial.open("w", newline="", encoding="utf-8") as file:
+                yield _csv_writer(file, columns)
+        else:
+            with _parquet_writer(partial, columns) as write:
+                yield write
+        partial.replace(path)
+    except OSError as error:
+        raise StorageError(f"--export: {target} cannot be written: {error.strerror or error}") from None
+    finally:
+        with contextlib.suppress(OSError):
+            partial.unlink()

@@ -1,0 +1,388 @@
+"""The mailbox `history` of a master: stores its master's rows, pulls those of the other masters, and answers queries.
+
+A write is confirmed when a majority has pulled it. A query waits until this store has caught up with a majority, so it
+sees every confirmed row, whichever master confirmed it. A failure of the store never stops the master: it is reported
+as a condition, and agents keep their rows until they are confirmed.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple, Protocol, TypeVar
+
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Address, AgentId, OperationId, Principal, local
+from ....protocol.messages.base import Message
+from ....protocol.messages.containers import ReportCondition
+from ....protocol.messages.history import (
+    HistoryRead,
+    HistoryReplicated,
+    HistoryRows,
+    PulledHistory,
+    PullHistory,
+    ReadHistory,
+    StoreHistory,
+    TaskHistory,
+)
+from ....protocol.messages.scheduler import Refused
+from ....protocol.ports import Outlet
+from ....protocol.senders import Sender, may_send
+from . import queries
+from .store import Cursor, HistoryStore
+
+T = TypeVar("T")
+
+ACCEPTS: dict[type[Message], Sender] = {
+    StoreHistory: Sender.PORT,
+    ReadHistory: Sender.PORT,
+    PullHistory: Sender.KEY_HOLDER,
+    PulledHistory: Sender.KEY_HOLDER,
+}
+MASTER = local("master")
+TICK_US = 1_000_000
+PRUNE_US = 60 * TICK_US
+CATCH_UP_US = 4 * TICK_US
+"""How long a query waits for the other masters."""
+MAX_QUEUED_ROWS = 50_000
+"""Limit on rows that wait for a write. Further reports are dropped, and their agents repeat them."""
+MAX_PROBLEM_CHARS = 200
+MAX_QUERIES, MAX_QUERIES_PER_PRINCIPAL = 32, 4
+
+
+class Database(Protocol):
+    """The database's connections, and the threads on which they are used."""
+
+    def connect(self, reading: bool) -> sqlite3.Connection:
+        """Return the connection for queries, or the one for everything else. Called only in `work`."""
+        ...
+
+    def check_room(self) -> None:
+        """Raise OSError if the disk has no room for more rows. Called only in `work`."""
+
+    def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
+        """Call `work`, which does not raise, after earlier work with the same `reading`; then `then` on the loop."""
+
+    def close(self) -> None:
+        """Stop the work and close the connections."""
+
+
+class Retention(NamedTuple):
+    """The limits of a store."""
+
+    max_age_us: int
+    max_bytes: int
+
+
+class _Peer:
+    """Another master."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.address = Address(f"tcp://{name}/history")
+        self.cursor = Cursor()
+        #: It has stored our changes up to this position.
+        self.has = 0
+        self.problem = ""
+        #: We have all that it had when we sent the pull with this number.
+        self.caught_up = 0
+        #: Whether one of its pages is being written, and whether a page is being read for it.
+        self.is_merging = self.is_served = False
+
+
+class _Query:
+    """A query that waits for a majority's answers to the pull `number`, or is running."""
+
+    def __init__(self, request: ReadHistory, number: int, since_us: int) -> None:
+        self.request = request
+        self.number = number
+        self.since_us = since_us
+        self.team = request.team or request.principal
+
+
+class HistoryPort:
+    """`own` is this master's name in `members`. `make_database` is called at the start. `on_ended`, if given, is called
+    on the writing thread with the tasks whose end an agent has newly reported to this master."""
+
+    def __init__(
+        self,
+        own: str,
+        members: Sequence[str],
+        make_database: Callable[[Outlet], Database],
+        retention: Retention,
+        on_ended: Callable[[Sequence[TaskHistory]], None] | None = None,
+    ) -> None:
+        self._own = own
+        self._peers = {name: _Peer(name) for name in members if name != own} if len(members) > 1 else {}
+        self._needed_peers = (len(self._peers) + 1) // 2
+        self._make_database = make_database
+        self.retention = retention
+        self._on_ended = on_ended
+        self.store: HistoryStore | None = None
+        """None until it is open."""
+        self.problem = ""
+        """Why the last use of the store failed; empty after a write that succeeded."""
+        self._queued: list[StoreHistory] = []
+        self._queued_rows = 0
+        #: author -> the position that a majority must reach, and the number of its request
+        self.unreplicated: dict[AgentId, tuple[int, int]] = {}
+        self._queries: dict[tuple[Address, OperationId], _Query] = {}
+        self._running: _Query | None = None
+        self._last_team = ""
+        self._is_opening = self._is_writing = self._is_pruning = self._is_closed = False
+        self._pulls = self._prune_at_us = 0
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        self._database = self._make_database(outlet)
+        self._pulls = outlet.now_us()  # so that answers to an earlier process count as old
+        self._tick()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, Refused):
+            return  # our master no longer leads, or another keeps no history
+        if not may_send(ACCEPTS, principal, message):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, ReadHistory):
+            self._on_read(message)
+        elif self.store is None and not self._is_opening:
+            return
+        elif isinstance(message, StoreHistory) and self._queued_rows < MAX_QUEUED_ROWS:
+            self._queued.append(message)
+            self._queued_rows += len(message.rows)
+        elif isinstance(message, PullHistory) and self.store and (peer := self._peers.get(message.member)):
+            self._on_pull(self.store, peer, message)
+        elif isinstance(message, PulledHistory) and self.store and (peer := self._peers.get(message.member)):
+            self._on_pulled(self.store, peer, message)
+
+    def on_flush(self) -> None:
+        self._write()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._database.close()
+
+    # -- the store ----------------------------------------------------------------------------------------------------
+
+    def _run(self, work: Callable[[], T], then: Callable[[T | None], None]) -> None:
+        """Use the store. After a failure, which is reported, `then` gets None."""
+
+        def guarded() -> tuple[T | None, str]:
+            try:
+                return work(), ""
+            except Exception as error:  # noqa: BLE001 - a thread has nobody to raise to
+                return None, f"{type(error).__name__}: {error}"[:MAX_PROBLEM_CHARS]
+
+        def done(outcome: tuple[T | None, str]) -> None:
+            if outcome[1]:
+                self._set_problem(outcome[1])
+            then(outcome[0])
+
+        self._database.run(False, guarded, done)
+
+    def _set_problem(self, problem: str) -> None:
+        if problem != self.problem:
+            self.problem = problem
+            self._outlet.log(
+                "history_failed" if problem else "history_works", "error" if problem else "info", text=problem
+            )
+            self._report_problem(self._own, self.problem)
+
+    def _report_problem(self, member: str, problem: str) -> None:
+        """Set or clear a master's condition. Only a leader takes it."""
+        text = (
+            f"the history cannot be written ({problem}); free space on the disk, or if the file is damaged, stop that "
+            "master and delete its history directory: it is copied again from the other masters"
+        )
+        self._outlet.send(MASTER, ReportCondition(f"history of {member}", problem and text))
+
+    def _tick(self) -> None:
+        if self._is_closed:
+            return
+        self._outlet.call_later(TICK_US, self._tick)
+        now_us = self._outlet.now_us()
+        if self.problem:
+            self._report_problem(self._own, self.problem)  # again: a new term begins without conditions
+        self._pull_all()
+        if self.store is not None and now_us >= self._prune_at_us:
+            self._prune(self.store)
+        elif self.store is None and not self._is_opening:
+            self._is_opening, new_id = True, f"{self._outlet.rng.getrandbits(64):016x}"
+            self._run(lambda: HistoryStore(self._database.connect(False), new_id, now_us), self._opened)
+        self._serve_queries()
+
+    def _opened(self, store: HistoryStore | None) -> None:
+        self._is_opening, self.store = False, store
+        if store is not None:
+            self._set_problem("")
+            for name, peer in self._peers.items():
+                peer.cursor = store.cursors.get(name, Cursor())
+            self._pull_all()
+            self._write()
+            self._serve_queries()
+
+    def _write(self) -> None:
+        """Write all queued rows in one transaction, unless a write is in progress."""
+        store = self.store
+        if self._is_writing or not self._queued or store is None:
+            return
+        requests, self._queued, self._queued_rows, self._is_writing = self._queued, [], 0, True
+
+        def work() -> int:
+            before = store.position
+            self._database.check_room()
+            store.merge([request.rows for request in requests])
+            if self._on_ended is not None:
+                self._on_ended(store.ended_tasks(before))
+            return store.position
+
+        def written(position: int | None) -> None:
+            self._is_writing = False
+            if position is not None:
+                self.unreplicated |= {request.author: (position, request.number) for request in requests}
+                self._confirm()
+                self._after_merge(store)
+            self._write()
+
+        self._run(work, written)
+
+    def _after_merge(self, store: HistoryStore) -> None:
+        self._set_problem("")
+        if store.size_bytes > self.retention.max_bytes:
+            self._prune(store)
+
+    def _prune(self, store: HistoryStore) -> None:
+        """Delete rows in small transactions until the store is within its limits."""
+        if self._is_pruning:
+            return
+        now_us, (max_age_us, max_bytes) = self._outlet.now_us(), self.retention
+        self._is_pruning, self._prune_at_us = True, now_us + PRUNE_US
+
+        def pruned(rows: int | None) -> None:
+            self._is_pruning = False
+            if rows:
+                self._prune(store)
+
+        self._run(lambda: store.prune(now_us - max_age_us, max_bytes), pruned)
+
+    # -- replication --------------------------------------------------------------------------------------------------
+
+    def _confirm(self) -> None:
+        """Confirm the writes that a majority has stored."""
+        positions = sorted((peer.has for peer in self._peers.values()), reverse=True)
+        for author, (position, number) in list(self.unreplicated.items()):
+            if not positions or position <= positions[self._needed_peers - 1]:
+                del self.unreplicated[author]
+                self._outlet.send(MASTER, HistoryReplicated(author, number))
+
+    def _pull_all(self) -> None:
+        for peer in self._peers.values():
+            self._pull(peer)
+
+    def _pull(self, peer: _Peer) -> None:
+        if (self.store is not None or self.problem) and not peer.is_merging:
+            self._pulls += 1
+            own_store = "" if self.store is None else self.store.id
+            self._outlet.send(peer.address, PullHistory(self._own, own_store, *peer.cursor, self._pulls, self.problem))
+
+    def _on_pull(self, store: HistoryStore, peer: _Peer, message: PullHistory) -> None:
+        peer.has = after = message.after if message.store == store.id else 0
+        self._confirm()
+        if message.problem or peer.problem:
+            peer.problem = message.problem
+            self._report_problem(peer.name, peer.problem)
+        if peer.is_served or not message.own_store:
+            return
+
+        def read() -> PulledHistory:
+            rows, position = (
+                (HistoryRows(), after) if after == store.position else store.changes(after, message.own_store)
+            )
+            return PulledHistory(self._own, store.id, after, position, message.number, rows, position < store.position)
+
+        def send(page: PulledHistory | None) -> None:
+            peer.is_served = False
+            if page is not None:
+                self._outlet.send(peer.address, page)
+
+        peer.is_served = True
+        self._run(read, send)
+
+    def _on_pulled(self, store: HistoryStore, peer: _Peer, page: PulledHistory) -> None:
+        if peer.is_merging or page.after != (peer.cursor.position if page.store == peer.cursor.store else 0):
+            return  # an answer to an earlier request
+        cursor = Cursor(page.store, page.position)
+
+        def work() -> bool:
+            self._database.check_room()
+            store.merge([page.rows], peer.name, cursor)
+            return True
+
+        def merged(is_stored: bool | None) -> None:
+            peer.is_merging = False
+            if is_stored:
+                has_moved, peer.cursor = cursor != peer.cursor, cursor
+                peer.caught_up = peer.caught_up if page.more else max(peer.caught_up, page.number)
+                if has_moved:
+                    self._pull(peer)
+                if page.rows:
+                    self._after_merge(store)
+                self._serve_queries()
+
+        if page.rows:
+            peer.is_merging = True
+            self._run(work, merged)
+        else:
+            merged(True)
+
+    # -- queries ------------------------------------------------------------------------------------------------------
+
+    def _on_read(self, request: ReadHistory) -> None:
+        key = (request.client, request.query.operation_id)
+        if key in self._queries:
+            return  # a client repeats its query until it has an answer
+        query = _Query(request, self._pulls + 1, self._outlet.now_us())
+        own = sum(one.team == query.team for one in self._queries.values())
+        if own >= MAX_QUERIES_PER_PRINCIPAL or len(self._queries) >= MAX_QUERIES:
+            text = f"{len(self._queries)} history queries are in progress, {own} of them yours; ask again later"
+            self._outlet.send(MASTER, HistoryRead(*key, reason="full", text=text))
+            return
+        self._queries[key] = query
+        self._pull_all()
+        self._serve_queries()
+
+    def _serve_queries(self) -> None:
+        """Start the next query for which this store has caught up, and refuse those that have waited too long for that.
+        A team's query does not follow its last one while another team waits."""
+        now_us, ready = self._outlet.now_us(), list[_Query]()
+        for key, query in list(self._queries.items()):
+            current = sum(peer.caught_up >= query.number for peer in self._peers.values())
+            if query is self._running or (self.store is not None and current >= self._needed_peers):
+                ready.append(query)
+            elif now_us - query.since_us >= CATCH_UP_US:
+                why = self.problem or "it has not caught up with a majority of the masters; see `mesos-actor masters`"
+                self._answer(HistoryRead(*key, reason="unavailable", text=f"The history may be incomplete: {why}"))
+        if ready and self._running is None:
+            self._running = query = min(ready, key=lambda one: one.team == self._last_team)
+            self._last_team = query.team
+            self._database.run(True, partial(self._read, query.request, now_us), self._on_answer)
+
+    def _on_answer(self, result: HistoryRead) -> None:
+        self._running = None
+        self._answer(result)
+        self._serve_queries()
+
+    def _read(self, request: ReadHistory, now_us: int) -> HistoryRead:
+        key = (request.client, request.query.operation_id)
+        try:
+            return HistoryRead(*key, *queries.answer(self._database.connect(True), request, now_us))
+        except InvalidInput as error:
+            return HistoryRead(*key, reason="invalid", text=str(error))
+        except Exception as error:  # noqa: BLE001 - a thread has nobody to raise to
+            fix = "; the query took too long, so narrow it" if str(error) == "interrupted" else ""
+            return HistoryRead(*key, reason="unavailable", text=f"The history cannot be read: {error}{fix}")
+
+    def _answer(self, result: HistoryRead) -> None:
+        del self._queries[result.client, result.operation_id]
+        self._outlet.send(MASTER, result)

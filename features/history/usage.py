@@ -1,0 +1,116 @@
+"""An agent's usage counters, and the history row of a task."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from ...actors.agent_parts.launches import TaskOutcome
+from ...actors.agent_parts.workload import TaskRun
+from ...protocol.messages.history import DAY_US, LaunchOrigin, TaskHistory, UsageHistory
+from ...protocol.messages.values import FrameworkInfo, Status
+from ...protocol.task_state import TaskState
+
+MAX_MESSAGE_CHARS = 200
+MAX_NAME_CHARS = 100
+MAX_COUNT = 1 << 62
+"""Counters stop here, so that they fit a signed 64-bit integer."""
+MAX_DAYS = 31
+"""Days that one period is spread over. A longer one results from a wrong clock, and only its last days count."""
+MAX_ROWS_PER_PRINCIPAL = 2_000
+"""Above this, further counters are for top-level roles, because a principal may use any number of roles below."""
+MIB = 1 << 20
+FAILURES = (TaskState.FAILED, TaskState.ERROR)
+NO_ORIGIN = LaunchOrigin()
+
+UsageKey = tuple[int, str, str]
+"""`(day, principal, role)`"""
+
+
+def task_row(
+    run: TaskRun, info: FrameworkInfo, agent: tuple[str, str], now_us: int, status: Status | TaskOutcome | None = None
+) -> TaskHistory:
+    """Return a task's row. `agent` is the agent's id and host name; `status` is the task's terminal update, if any."""
+    task, stream, origin = run.task, run.stream, run.origin or NO_ORIGIN
+    amounts = task.resources.scalars()
+    _, _, reason, message = stream.history[-1]
+    statistics = None if status is None else status.statistics
+    command = task.command if task.executor is None else task.executor.command
+    return TaskHistory(
+        stream.run_id,
+        *agent,
+        run.framework_id,
+        info.name[:MAX_NAME_CHARS],
+        task.task_id,
+        task.name[:MAX_NAME_CHARS],
+        info.principal,
+        run.role,
+        (command is not None and command.user) or info.user,
+        stream.state.value,
+        str(reason),
+        message[:MAX_MESSAGE_CHARS],
+        None if status is None else status.exit_status,
+        None if status is None else status.signal,
+        amounts.get("cpus", 0),
+        amounts.get("gpus", 0),
+        min(MAX_COUNT, amounts.get("mem", 0) * MIB // 1_000),
+        min(MAX_COUNT, amounts.get("disk", 0) * MIB // 1_000),
+        None if statistics is None else statistics.cpu_time_ms,
+        None if statistics is None else statistics.memory_peak_bytes or None,
+        origin.cause,
+        origin.submitted_us,
+        origin.offered_us,
+        origin.accepted_us,
+        stream.history[0][0],
+        stream.running_since_us,
+        next((at_us for at_us, state, _, _ in stream.history if state == TaskState.KILLING), 0),
+        now_us if stream.terminal else 0,
+        now_us,
+    )
+
+
+def days_of(from_us: int, to_us: int) -> Iterator[tuple[int, int]]:
+    """Split a period at midnight UTC into `(day, microseconds)`. Yields nothing for an empty period."""
+    from_us = max(from_us, to_us - MAX_DAYS * DAY_US)
+    while from_us < to_us:
+        day = from_us // DAY_US
+        end_us = min(to_us, (day + 1) * DAY_US)
+        yield day, end_us - from_us
+        from_us = end_us
+
+
+class UsageCounters:
+    """The counters by day, principal and role. `changed` has the keys that the caller has yet to persist."""
+
+    def __init__(self) -> None:
+        self.rows: dict[UsageKey, UsageHistory] = {}
+        self.changed: dict[UsageKey, None] = {}
+
+    def charge(self, task: TaskHistory, accrued_us: int) -> None:
+        """Count the task's resources from its launch, or `accrued_us` if that is later, until the time of its row.
+        Count its end, if it has ended."""
+        for day, duration_us in days_of(max(task.launched_us, accrued_us), task.seen_us):
+            key, row = self._changing(task, day)
+            self.rows[key] = replace(
+                row,
+                cpu_ms=min(MAX_COUNT, row.cpu_ms + task.cpus_milli * duration_us // 1_000_000),
+                gpu_ms=min(MAX_COUNT, row.gpu_ms + task.gpus_milli * duration_us // 1_000_000),
+                mem_mib_ms=min(MAX_COUNT, row.mem_mib_ms + task.mem_bytes * duration_us // (MIB * 1_000)),
+            )
+        if task.ended_us:
+            key, row = self._changing(task, task.ended_us // DAY_US)
+            self.rows[key] = replace(
+                row,
+                tasks=min(MAX_COUNT, row.tasks + 1),
+                failed=min(MAX_COUNT, row.failed + (task.state in FAILURES)),
+                cpu_time_ms=min(MAX_COUNT, row.cpu_time_ms + max(0, task.cpu_time_ms or 0)),
+            )
+
+    def _changing(self, task: TaskHistory, day: int) -> tuple[UsageKey, UsageHistory]:
+        """Mark the task's counters of that day as changed, and return them with their key."""
+        key: UsageKey = (day, task.principal, task.role)
+        if key not in self.rows and sum(known[1] == task.principal for known in self.rows) >= MAX_ROWS_PER_PRINCIPAL:
+            key = (day, task.principal, task.role.partition("/")[0])
+        self.changed[key] = None
+        return key, self.rows.get(key) or UsageHistory(*key, task.agent_id, task.hostname)

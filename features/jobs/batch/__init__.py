@@ -1,0 +1,1 @@
+"""Batches: `scheduler` runs a spec to its end. `state` tracks the instances, and `order` their dependencies."""

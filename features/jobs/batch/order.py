@@ -1,0 +1,401 @@
+"""Dependency order within a batch: which groups start, which are skipped, and the batch's outcome.
+
+All state is derived from the instance records and the spec, so a restarted scheduler makes the same decisions.
+Exceeding a group's `max_failures` aborts the batch: running tasks are killed, and only groups that wait for a failure
+or for any end can still start.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from ....protocol.ids import AgentId, FrameworkId, Role, TaskId
+from ....protocol.messages.values import Command, Demand, Offer
+from ....protocol.resources.bundle import Resources
+from ..placement import fill
+from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
+from ..specs.dependencies import (
+    ENDED,
+    FAILED,
+    FINISHED,
+    SAME_INDEX,
+    SKIPPED,
+    Dependency,
+    verdict,
+)
+from ..specs.jobs import BatchSpec, TaskSpec
+from ..specs.task_shape import duration_ms
+from .queue_sizer import QueueSizer
+
+
+class Kept(msgspec.Struct, frozen=True, array_like=True):
+    """The persisted record of one instance."""
+
+    state: str
+    """`launched`, `done`, `failed`; `skipped`: not completed because of another failure; `cancelled`: ended permanently
+    by an operator; `cancelling`: cancelled, but its task may still be running."""
+    attempt: int
+    failures: int
+    agent_id: AgentId = AgentId("")
+    losses: int = 0
+    """Consecutive losses."""
+    agent_losses: int = 0
+    """How many of those losses included the loss of the agent."""
+    awaits_retry: bool = False
+    """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
+
+
+OVER = frozenset({"done", "failed", "skipped", "cancelled"})
+"""States of an instance that is not run again."""
+
+FAILURE = "failure"
+"""Record key of the first failure, which becomes the batch's outcome."""
+
+END = "end"
+"""Key prefix of the records that hold other batches' outcomes."""
+
+ENCODER = msgspec.msgpack.Encoder()
+DECODER = msgspec.msgpack.Decoder(Kept)
+
+
+class Group:
+    """The runtime state of one group."""
+
+    __slots__ = (
+        "command",
+        "constraints",
+        "dependencies",
+        "failed",
+        "given_up",
+        "grace_ms",
+        "limit_ms",
+        "limits",
+        "opened",
+        "placement",
+        "queues",
+        "ready",
+        "remaining",
+        "resources",
+        "result",
+        "retries",
+        "running",
+        "same_index",
+        "skipped",
+        "spec",
+    )
+
+    def __init__(self, spec: TaskSpec, dependencies: tuple[Dependency, ...] = ()) -> None:
+        where = f"task ({spec.name})"
+        self.spec = spec
+        self.command: Command = spec.to_command()
+        self.resources: Resources = spec.total_resources(where)
+        if spec.revocable:
+            self.resources = self.resources.as_revocable(("cpus",) if spec.revocable == "cpus" else ("cpus", "mem"))
+        self.constraints = spec.parsed_constraints(where)
+        self.placement = Placement(self.constraints, spec.placement)
+        self.grace_ms = duration_ms(spec.kill_grace, where)
+        self.limits = spec.task_limits(where)
+        self.limit_ms = duration_ms(spec.time_limit, where)
+        self.dependencies = dependencies
+        #: The groups whose instance of the same index must be done first.
+        self.same_index = tuple(one.name for one in dependencies if one.condition == SAME_INDEX)
+        #: Whether it may run. Only then are there indexes in `ready`.
+        self.opened = False
+        #: Whether the batch has failed: running tasks are killed, and none are launched.
+        self.given_up = False
+        #: Indexes that may be launched now, subject to `max_running`.
+        self.ready: deque[int] = deque()
+        #: Indexes that awaited a retry when the scheduler started.
+        self.retries: list[int] = []
+        #: Numbers of instances that have not ended, that failed, and that were skipped.
+        self.remaining = spec.instances
+        self.failed = self.skipped = 0
+        #: Number of instances whose task is believed to be running.
+        self.running = 0
+        #: How it ended: `finished`, `failed` or `skipped`; empty before.
+        self.result = ""
+        #: None if its tasks are never queued: their number or their places matter, or they listen on ports.
+        is_bound = spec.gang or spec.max_running or spec.sidecar or spec.ports or self.placement.relations
+        self.queues = None if is_bound or spec.fixed_ports() else QueueSizer()
+
+    @property
+    def started(self) -> int:
+        """Number of instances whose task is believed to be running, and is not queued behind another."""
+        return self.running - (len(self.queues.queued) if self.queues else 0)
+
+    def launchable(self) -> int:
+        """How many instances could be launched now, if there were room for them."""
+        if self.spec.gang and self.running:
+            return 0  # the rest of the last attempt must end first
+        most = self.spec.max_running
+        return len(self.ready) if not most else min(len(self.ready), max(0, most - self.running))
+
+    def refusal(self, offer: Offer) -> str | None:
+        """Why this group cannot use the offer, or None."""
+        return self.placement.refusal(offer)
+
+    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources]) -> list[int]:
+        """How many instances to launch on each offer, of which `free` is left."""
+        waiting = self.launchable()
+        room = [len(self.fill(rest, waiting)[0]) for rest in free]
+        if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
+            return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
+        counts = [0] * len(offers)
+        order = list(range(len(offers)))
+        if self.spec.placement == SPREAD:
+            order.sort(key=lambda at: (room[at], at), reverse=True)  # of equal scores, the one with most room wins
+
+        def take(rank: int) -> bool:
+            at = order[rank]
+            fits = counts[at] < room[at]
+            counts[at] += fits
+            return fits
+
+        self.placement.choose([offers[at] for at in order], waiting, take)
+        return counts
+
+    def distribute_gang(self, offers: Sequence[Offer]) -> list[int]:
+        """Like `distribute`, for all waiting instances; empty if the offers do not hold them all."""
+        last = {offer.agent_id: offer for offer in offers}  # a gang takes one offer of each agent
+        counts = self.distribute(
+            offers, [one.resources if last[one.agent_id] is one else Resources() for one in offers]
+        )
+        return counts if sum(counts) >= self.launchable() else []
+
+    def gang_refusal(self, offer: Offer) -> str:
+        """Why no instance can use the offer; empty if one can. Only such an offer may be filtered when a gang declines
+        it, so that the master's next search leaves out that agent and no other."""
+        return self.refusal(offer) or ("" if self.fill(offer.resources, 1)[0] else "an instance does not fit")
+
+    def demand(self, role: Role) -> Demand:
+        """The demand of the instances that could be launched now."""
+        if self.spec.gang:
+            return Demand(role, self.resources, self.launchable(), spread=bool(self.placement.relations), gang=True)
+        if self.placement.relations:
+            return Demand(role, self.resources, self.launchable() + EXTRA_CANDIDATES, True, spare=EXTRA_CANDIDATES)
+        return Demand(role, self.resources, self.launchable(), self.spec.placement == SPREAD)
+
+    def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:
+        """Return the resources of up to `most` instances that fit in `available`, and the remainder."""
+        return fill(available, self.resources, self.spec.ports, most, self.spec.fixed_ports())
+
+
+class BatchOrder:
+    """The groups and instances of one batch. `changed` collects the records to persist."""
+
+    def __init__(self, spec: BatchSpec) -> None:
+        self.spec = spec
+        named, dependencies = {group.name: group for group in spec.task}, spec.dependencies()
+        #: In dependency order.
+        self.groups: dict[str, Group] = {name: Group(named[name], dependencies[name]) for name in spec.order()}
+        #: (group, index) -> the instance's record; absent if it was never launched.
+        self.instances: dict[tuple[str, int], Kept] = {}
+        #: The task that is the instance's present attempt -> the instance.
+        self.running: dict[TaskId, tuple[str, int]] = {}
+        #: Tasks that the batch no longer needs. The caller kills them and clears the list.
+        self.unwanted: list[TaskId] = []
+        #: Records to persist, by key. Cleared by `take_changes`.
+        self.changed: dict[str, bytes] = {}
+        self.outcome = ""
+        #: The failure that the batch reports once all tasks have ended; empty while nothing has failed.
+        self.failure = ""
+        #: How many instances have become launchable one by one: lost or failed ones, and those that had to wait for
+        #: another instance.
+        self.returned = 0
+        #: The batches that this one depends on, and the outcomes of those that have ended.
+        self.others = spec.others()
+        self.ends: dict[str, str] = {}
+        self._by_index = [group for group in self.groups.values() if group.same_index]
+        #: Whether anything that can affect groups has ended since the last `settle`.
+        self.unsettled = False
+
+    def settle(self) -> None:
+        """Decide from the results so far which groups start, which never will, and whether the batch has ended."""
+        self.unsettled = False
+        if self._is_to_wait():
+            return
+        results: dict[str, str] = {}
+        for name, group in self.groups.items():  # in dependency order, so one pass is enough
+            if not group.opened and not group.given_up and not group.result:
+                fate = verdict(group.dependencies, results)
+                if fate == FINISHED:
+                    self._open(group)
+                elif fate:
+                    self._close(group, fate)
+            if not group.result and not (group.running if group.given_up else group.remaining):
+                self._close(group, FAILED if group.remaining or group.failed or group.skipped else FINISHED)
+            results[name] = group.result
+        if not self.outcome and all(results.values()):
+            self.outcome = self._failure() or "finished"
+
+    def awaited(self) -> list[FrameworkId]:
+        """The other batches whose end is not known yet."""
+        return [FrameworkId(name) for name, _ in self.others if name not in self.ends]
+
+    def note_end(self, framework_id: FrameworkId, outcome: str) -> None:
+        """Record the outcome of another batch."""
+        self.ends[framework_id] = outcome
+        self.changed[f"{END}/{framework_id}"] = outcome.encode()
+        self.settle()
+
+    def _is_to_wait(self) -> bool:
+        """Whether other batches block this one. If they block it permanently, the batch ends."""
+        results = {name: self.ends.get(name, "") and self._result_of(name) for name, _ in self.others}
+        fate = verdict(self.others, results)
+        if fate == FAILED and not self.outcome:
+            name = next(name for name, condition in self.others if condition == FINISHED and results[name] == FAILED)
+            self.abandon(f"failed: it was to run after the success of {name}, which ended as: {self.ends[name]}")
+        elif fate == SKIPPED:
+            self.abandon("finished")
+        return fate != FINISHED
+
+    def is_met(self, other: Dependency) -> bool:
+        """Whether another batch is known to have ended with the required outcome."""
+        return other.name in self.ends and verdict((other,), {other.name: self._result_of(other.name)}) == FINISHED
+
+    def _result_of(self, name: str) -> str:
+        return FINISHED if self.ends[name] == "finished" else FAILED
+
+    def _failure(self) -> str:
+        """Describe the first failure and the number of failures; empty if there were none."""
+        failed = sum(group.failed for group in self.groups.values())
+        return f"{self.failure}; {failed} instances failed" if failed > 1 else self.failure
+
+    def _open(self, group: Group) -> None:
+        """Mark the unlaunched instances ready; with `same-index`, only those that wait for no other instance."""
+        group.opened, name = True, group.spec.name
+        group.ready.extend(group.retries)
+        waiting = (index for index in range(group.spec.instances) if (name, index) not in self.instances)
+        if not group.same_index:
+            group.ready.extend(waiting)
+            return
+        for index in tuple(waiting):
+            self._consider(group, index)
+
+    def _close(self, group: Group, result: str) -> None:
+        """End the group. Dependencies on its instances that never ran can no longer be met."""
+        group.result = result
+        for index in range(group.spec.instances) if group.remaining and self._by_index else ():
+            record = self.instances.get((group.spec.name, index))
+            if record is None or record.state not in OVER:
+                self._tell_same_index(group.spec.name, index)
+
+    def _tell_same_index(self, name: str, index: int) -> None:
+        """Update the dependents of an instance that has ended or will never run. Iterative: chains may be long."""
+        over = {name}
+        for group in self._by_index:
+            if group.opened and not over.isdisjoint(group.same_index) and self._consider(group, index):
+                over.add(group.spec.name)
+
+    def _consider(self, group: Group, index: int) -> bool:
+        """Mark an instance ready once its `same-index` dependencies are done. Returns True if one of them never will
+        be, so that this instance cannot run either."""
+        instance = (group.spec.name, index)
+        if instance in self.instances or group.given_up:
+            return False
+        fates = {self._fate((name, index)) for name in group.same_index}
+        if fates == {"done"}:
+            group.ready.append(index)
+            self.returned += 1
+            return False
+        never = next((fate for fate in ("skipped", "cancelled") if fate in fates), "")
+        if never:
+            self.keep(instance, Kept(never, 0, 0))
+            self.count(group, self.instances[instance])
+        return bool(never)
+
+    def _fate(self, instance: tuple[str, int]) -> str:
+        """An instance's result: `done`, `cancelled`, `skipped` if it cannot finish for another reason, or empty."""
+        record = self.instances.get(instance)
+        if record is not None and record.state in OVER:
+            return record.state if record.state in ("done", "cancelled") else "skipped"
+        return "skipped" if self.groups[instance[0]].result else ""
+
+    def cancel(self, instance: tuple[str, int]) -> None:
+        """Cancel an instance permanently, unless it has ended. It counts as done for the batch and for groups that
+        depend on its group. Instances that depend on it by index are cancelled too."""
+        record, group = self.instances.get(instance, Kept("launched", 0, 0)), self.groups[instance[0]]
+        if record.state in OVER or record.state == "cancelling":
+            return
+        running = next((task_id for task_id, one in self.running.items() if one == instance), None)
+        if running is not None:
+            self.keep(instance, msgspec.structs.replace(record, state="cancelling"))
+            self.unwanted.append(running)
+            return
+        if instance[1] in group.ready:
+            group.ready.remove(instance[1])
+        record = Kept("cancelled", record.attempt, record.failures)
+        self.keep(instance, record)
+        self.over(instance, record)
+        if self.unsettled:
+            self.settle()
+
+    def unfinished(self) -> dict[str, set[int]]:
+        """The instances that a rerun must run: those that neither finished nor were cancelled, and those that waited
+        for the end of a group with such instances. Omits groups with nothing to run, and groups that waited for a
+        failure that did not occur."""
+        again: dict[str, set[int]] = {}
+        for name, group in self.groups.items():
+            others = set[int]().union(*(again.get(name, ()) for name in group.same_index))
+            anew = any(one.name in again and one.condition != SAME_INDEX for one in group.dependencies)
+            indexes = {
+                index
+                for index in range(group.spec.instances)
+                if anew
+                or index in others
+                or (group.result != SKIPPED and self._fate((name, index)) not in ("done", "cancelled"))
+            }
+            if indexes:
+                again[name] = indexes
+        return again
+
+    def give_up(self) -> None:
+        """Abort the batch. Only groups that wait for a failure or any end continue, and their dependents."""
+        going_on: set[str] = set()
+        for name, group in self.groups.items():
+            if any(one.condition in (FAILED, ENDED) or one.name in going_on for one in group.dependencies):
+                going_on.add(name)
+        for name, group in self.groups.items():
+            if name not in going_on or group.failed > group.spec.max_failures:
+                group.given_up = True
+                group.ready.clear()
+        if not any(group.result == "" and not group.given_up for group in self.groups.values()):
+            self.abandon(self._failure())
+        self.unwanted += [task_id for task_id, (name, _) in self.running.items() if self.groups[name].given_up]
+        self.unsettled = True
+
+    def count(self, group: Group, record: Kept) -> None:
+        """Count an ended instance of the group."""
+        group.remaining -= 1
+        group.failed += record.state == "failed"
+        group.skipped += record.state == "skipped"
+        self.unsettled = self.unsettled or group.remaining == 0
+
+    def over(self, instance: tuple[str, int], record: Kept, why: str = "") -> None:
+        """Record an instance's final state. Too many failures abort the batch."""
+        group = self.groups[instance[0]]
+        self.count(group, record)
+        if record.state == "failed" and not self.failure:
+            self.failure = f"failed: {why}"
+            self.changed[FAILURE] = self.failure.encode()
+        if group.failed > group.spec.max_failures and not group.given_up:
+            self.give_up()
+        self._tell_same_index(*instance)
+
+    def keep(self, instance: tuple[str, int], record: Kept) -> None:
+        self.instances[instance] = record
+        self.changed[f"instance/{instance[0]}/{instance[1]}"] = ENCODER.encode(record)
+
+    def take_changes(self) -> Iterator[tuple[str, bytes]]:
+        """The records changed since the last call. Persist them before sending anything that depends on them."""
+        changed, self.changed = self.changed, {}
+        return iter(changed.items())
+
+    def abandon(self, outcome: str) -> None:
+        """Launch nothing more; the batch ends with `outcome`."""
+        self.outcome = self.outcome or outcome
+        for group in self.groups.values():
+            group.ready.clear()

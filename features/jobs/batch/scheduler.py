@@ -1,0 +1,222 @@
+"""The built-in batch scheduler: an ordinary framework that runs one `BatchSpec` to its end."""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from collections.abc import Sequence
+
+from ....actors.constraints import with_constraints
+from ....actors.framework import DEFAULT_REFUSE_S, Framework
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import AgentId, FrameworkId, Role, TaskId, is_sidecar
+from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
+from ....protocol.messages.clients import QueryResult
+from ....protocol.messages.scheduler import Instruction
+from ....protocol.messages.values import Offer, Status, Task
+from ....protocol.task_state import must_be_killed
+from ..specs.jobs import BatchSpec
+from ..specs.sidecars import launches
+from ..specs.task_shape import duration_ms
+from .state import BatchState
+
+OUTCOME = "outcome"
+"""Record key of the batch's outcome, so that a completed batch does not start again when resumed."""
+
+OTHERS = "others"
+"""The timer that polls other batches."""
+ASK_AGAIN_S = 1.0
+
+
+class Batch(Framework):
+    """Runs a batch. `state.outcome` is empty until the end, then `finished` or `failed: …`, and the run stops.
+
+    An instance's state is persisted before its launch is sent. So a batch that is restarted with the same state
+    directory resumes, and runs no finished instance twice.
+    """
+
+    killed_fails = False
+    """Whether an instance that is killed externally fails the batch, instead of being run again."""
+
+    def __init__(self, spec: BatchSpec) -> None:
+        self.spec = spec
+        self.name = spec.name
+        self.roles, self.priority = (spec.role,), spec.priority
+        self.takes_revocable = any(group.revocable for group in spec.task)
+        self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
+        self.labels = {"mesos-actor/kind": "batch"}
+        self.state = BatchState(spec)
+        #: The groups in the last declared demand, and the value of `state.returned` at that time.
+        self.declared: tuple[tuple[str, ...], int] = ((), 0)
+        self.suppressed = False
+
+    # -- what a subclass may watch ----------------------------------------------------------------------------------
+
+    def on_launched(self, tasks: Sequence[Task], offer: Offer) -> None:
+        """These tasks were sent to the agent of `offer`."""
+
+    def on_progress(self, status: Status) -> None:
+        """Called after the batch has processed this update."""
+
+    def on_outcome(self, outcome: str) -> None:
+        """The batch is over; the run stops next."""
+
+    # -- the framework ----------------------------------------------------------------------------------------------
+
+    def on_start(self) -> None:
+        self.state = BatchState(self.spec, self.kept, self.killed_fails)
+        if OUTCOME in self.kept:
+            self.state.outcome = self.kept[OUTCOME].decode()
+        for name, group in self.state.groups.items():
+            if group.spec.gang and group.running:
+                members = [task_id for task_id, instance in self.state.running.items() if instance[0] == name]
+                if group.ready:  # one has ended, and the process before may not have killed the others
+                    self.state.unwanted += members
+                else:
+                    self.watch_gang(members, duration_ms(group.spec.start_timeout, name) / 1000)
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        if self.state.outcome:
+            self._finish()
+            return
+        launched = dict(self.state.launched())
+        if launched:
+            self.reconcile(launched)
+        self.declared, self.suppressed = ((), 0), False
+        self._go_on()
+        self._ask_about_others()
+
+    def _ask_about_others(self) -> None:
+        """Poll the outcomes of the batches that this one depends on, which may take days."""
+        awaited = self.state.awaited()
+        for framework_id in awaited:
+            self.query("frameworks", {"framework_id": framework_id}, operation_id=framework_id)
+        if awaited:
+            self.set_timer(OTHERS, ASK_AGAIN_S)
+
+    def on_timer(self, name: str) -> None:
+        if name == OTHERS:
+            self._ask_about_others()
+
+    def on_rows(self, result: QueryResult) -> None:
+        other = FrameworkId(result.operation_id)
+        if other not in self.state.awaited():
+            return
+        row = json.loads(result.rows[0]) if result.rows else {"state": "removed", "outcome": "not known to the cluster"}
+        if row["state"] == "removed":
+            self.state.note_end(other, row["outcome"] or "ended without saying how")
+            self._keep()
+            self._go_on()
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        if any(self.state.groups[name].spec.gang for name in self.state.waiting()):
+            self._launch_gang(offers)
+        else:
+            self._launch(offers)
+        self.state.sites.save(self.persist, self.state.launched)
+        self._go_on()
+
+    def _launch_gang(self, offers: Sequence[Offer]) -> None:
+        group = self.state.groups[self.state.waiting()[0]]
+        shares = self.state.gang_shares(offers)
+        if shares is None:
+            for offer in offers:
+                why = group.gang_refusal(offer)
+                self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
+            return
+        group.ready = deque(sorted(group.ready))  # ranks follow the order of the launch
+        parts = [(offer, self.state.place(offer, share)) for offer, share in zip(offers, shares, strict=True)]
+        self.decline(offer for offer, tasks in parts if not tasks)
+        parts = [(offer, tasks) for offer, tasks in parts if tasks]
+        if group.ready or sum(task_bytes(task) for _, tasks in parts for task in tasks) > MAX_TASKS_BYTES // 2:
+            self.state.abandon(f"failed: the gang {group.spec.name} is too large for one message; shorten its command")
+        if self.state.outcome:
+            return
+        self._keep()
+        timeout_s = duration_ms(group.spec.start_timeout, group.spec.name) / 1000
+        self.accept_gang(((offer, launches(tasks)) for offer, tasks in parts), start_timeout_s=timeout_s)
+        for offer, tasks in parts:
+            self.on_launched(tasks, offer)
+
+    def _launch(self, offers: Sequence[Offer]) -> None:
+        for offer, shares in zip(offers, self.state.shares(offers), strict=True):
+            tasks = self.state.place(offer, shares)
+            self._keep()
+            if tasks:
+                self.state.note_launch(tasks, self.now_s)
+                self.accept(offer, operations=launches(tasks), refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
+                self.on_launched(tasks, offer)
+            else:
+                self.decline(offer, why=self.state.refusal(offer))
+
+    def on_update(self, status: Status) -> None:
+        if is_sidecar(status.task_id):
+            return
+        known = self.state.note(status, self.now_s)
+        self._keep()
+        if known:
+            self.on_progress(status)
+        elif status.agent_id and must_be_killed(status.state):
+            self.kill(status.task_id, status.agent_id)
+        self._go_on()
+
+    def _go_on(self) -> None:
+        if self.state.outcome:
+            self._finish()
+            return
+        unwanted, self.state.unwanted = self.state.unwanted, []
+        for task_id in unwanted:
+            self.kill(task_id, self.where(task_id))
+        self._declare()
+
+    def _declare(self) -> None:
+        """Declare the demand when it has grown, and suppress offers when there is none. (Launches are deducted from the
+        declared demand, so an instance that must run again has to be declared again.)"""
+        waiting = self.state.waiting()
+        wanted = (waiting, self.state.returned)
+        if wanted == self.declared and self.suppressed == (not waiting):
+            return
+        self.declared = wanted
+        if waiting:
+            groups = [self.state.groups[name] for name in waiting]
+            role = Role(self.spec.role)
+            self.request_demand(with_constraints((group.demand(role), group.constraints) for group in groups))
+            if self.suppressed:
+                self.revive()
+        else:
+            self.suppress()
+        self.suppressed = not waiting
+
+    def _finish(self) -> None:
+        self.persist(OUTCOME, self.state.outcome.encode())
+        self.on_outcome(self.state.outcome)
+        self.stop(outcome=self.state.outcome)
+
+    def _keep(self) -> None:
+        for key, data in self.state.take_changes():
+            self.persist(key, data)
+
+    # -- operators --------------------------------------------------------------------------------------------------
+
+    def on_instruction(self, instruction: Instruction) -> None:
+        """`{"do": "cancel", "task": …}` cancels an instance permanently; the reply names the instance."""
+        try:
+            match json.loads(instruction.data):
+                case {"do": "cancel", "task": str(task_id)}:
+                    instance = self.state.find(task_id)
+                case _:
+                    raise InvalidInput("a batch takes one instruction, cancel, with the id of a task")
+        except (ValueError, InvalidInput) as error:
+            self.answer(instruction, ok=False, reason="invalid", text=str(error))
+            return
+        self.state.cancel(instance)
+        self._keep()
+        state = self.state.instances[instance].state
+        self.answer(instruction, data=json.dumps({"instance": "{}[{}]".format(*instance), "state": state}).encode())
+        self._go_on()
+
+    # -- questions --------------------------------------------------------------------------------------------------
+
+    def where(self, task_id: str) -> AgentId:
+        """The agent of a task that is believed to be running; otherwise empty."""
+        return dict(self.state.launched()).get(TaskId(task_id), AgentId(""))

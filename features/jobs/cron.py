@@ -1,0 +1,281 @@
+"""The built-in cron scheduler: a framework that launches no tasks, and submits a batch for each run.
+
+A run is persisted before its batch is submitted. The submission's operation id contains the run's number, so a repeated
+submission creates no second batch. Instructions are JSON objects: `{"do": "apply", "spec": {…}}`, and `{"do": …}` with
+`trigger`, `suspend`, `resume` or `show`.
+"""
+
+from __future__ import annotations
+
+import json
+from bisect import bisect_right
+from typing import Any
+
+import msgspec
+
+from ...actors.framework import Framework
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import FrameworkId, OperationId
+from ...protocol.messages.clients import QueryResult
+from ...protocol.messages.scheduler import Instruction, OperationResult, Teardown
+from .batch.scheduler import Batch
+from .hosting.submission import Submission
+from .specs.cron import CronSpec, MakeSchedule, cron_spec
+from .specs.jobs import batch_spec
+
+SCHEDULED_TIME = "MESOS_ACTOR_SCHEDULED_TIME"
+"""The environment variable that holds the time of a run, in ISO 8601."""
+CRON_LABEL = "mesos-actor/cron"
+"""The label of a run's batch that holds the id of its cron job."""
+MAX_ACTIVE_RUNS = 20
+"""Concurrent runs of one cron job. Further runs are skipped."""
+POLL_INTERVAL_S = 2.0
+MAX_SLEEP_S = 3_600.0
+FAILOVER_TIMEOUT_S = 365 * 86_400.0
+_SPEC, _CURSOR, _RUN = "spec", "cursor", "run/"
+
+
+class Cursor(msgspec.Struct):
+    """The progress of a cron job. All scheduled times up to `handled_s` have been handled."""
+
+    handled_s: int
+    next_run: int = 1
+    suspended: bool = False
+
+
+class Run(msgspec.Struct):
+    """One run. `framework_id` is empty until its batch exists, and `outcome` until the run has ended."""
+
+    number: int
+    scheduled_s: int
+    manual: bool = False
+    framework_id: str = ""
+    outcome: str = ""
+    ended_s: int = 0
+    replaced_by: int = 0
+    """The number of the run that waits for the teardown of this one."""
+
+
+class Cron(Framework):
+    """Runs a batch on a schedule until it is torn down. Raises InvalidInput for an invalid schedule or time zone."""
+
+    failover_timeout_s = FAILOVER_TIMEOUT_S
+
+    def __init__(self, spec: CronSpec, make_schedule: MakeSchedule) -> None:
+        self.name = spec.name
+        self.roles = (spec.role,)  # it takes no offers, but the role decides who may create and see it
+        self.labels = {"mesos-actor/kind": "cron"}
+        self._make_schedule = make_schedule
+        self._use(spec)
+        self.cursor = Cursor(0)
+        #: number -> run, oldest first
+        self.runs: dict[int, Run] = {}
+        #: operation id -> the run that the unanswered submission or teardown belongs to
+        self._orders: dict[str, Run] = {}
+        #: run number -> when the master last reported its batch as not ended
+        self._seen_s: dict[int, float] = {}
+        self.problem = ""
+        """Why the latest submission was refused."""
+
+    def _use(self, spec: CronSpec) -> None:
+        self.schedule, self.spec = self._make_schedule(spec.schedule, spec.time_zone), spec
+
+    def on_start(self) -> None:
+        self.suppress()
+        if _SPEC in self.kept:
+            self._use(cron_spec(json.loads(self.kept[_SPEC])))
+        runs = [msgspec.json.decode(data, type=Run) for key, data in self.kept.items() if key.startswith(_RUN)]
+        self.runs = {run.number: run for run in sorted(runs, key=lambda run: run.number)}
+        if _CURSOR in self.kept:
+            self.cursor = msgspec.json.decode(self.kept[_CURSOR], type=Cursor)
+        else:
+            self._handled_until_now()
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        self._poll()
+
+    def on_timer(self, name: str) -> None:
+        if self.connected:
+            self._poll()
+
+    def active(self) -> list[Run]:
+        """Return the runs that have not ended, oldest first."""
+        return [run for run in self.runs.values() if not run.outcome]
+
+    # -- the schedule -------------------------------------------------------------------------------------------------
+
+    def _poll(self) -> None:
+        """Add a run if one is due, send the requests that the active runs need, and set the timer."""
+        self._add_due_run()
+        active = self.active()
+        for run in active:
+            if run.framework_id:
+                self.query("frameworks", {"framework_id": run.framework_id}, operation_id=str(run.number))
+                if run.replaced_by:
+                    self._tear_down(run)
+            elif not any(other.replaced_by == run.number for other in active):
+                self._submit(run)
+        due_in_s = self.schedule.next_s(max(int(self.now_s), self.cursor.handled_s)) - self.now_s
+        self.set_timer("poll", min(due_in_s + 0.001, POLL_INTERVAL_S if active else MAX_SLEEP_S))
+
+    def _add_due_run(self) -> None:
+        """Add a run for the latest scheduled time that has passed, and record the earlier times as missed."""
+        now_s, first_s = int(self.now_s), self.schedule.next_s(self.cursor.handled_s)
+        if self.cursor.suspended or first_s > now_s:
+            return
+        if any(run.framework_id and self._seen_s.get(run.number, 0) < first_s for run in self.active()):
+            return  # that run may have ended in time: wait for the master's answer
+        # A binary search, because a long outage or a wrong clock can leave millions of times.
+        latest_s = first_s + bisect_right(range(first_s, now_s), now_s, key=self.schedule.next_s)
+        self._handled_until_now()
+        if self._is_too_late(latest_s):
+            self._end(self._new_run(first_s), f"missed: all times up to {self.schedule.text(latest_s)}")
+            return
+        if first_s < latest_s:
+            self._end(self._new_run(first_s), f"missed: all times before {self.schedule.text(latest_s)}")
+        self._add_run(latest_s, manual=False)
+
+    def _is_too_late(self, scheduled_s: int) -> bool:
+        return self.now_s - scheduled_s > self.spec.starting_deadline_s
+
+    def _add_run(self, scheduled_s: int, manual: bool) -> None:
+        """Add a run and apply the overlap policy."""
+        active = self.active()
+        run = self._new_run(scheduled_s, manual)
+        if len(active) >= MAX_ACTIVE_RUNS:
+            self._end(run, f"skipped: {MAX_ACTIVE_RUNS} runs were still active")
+        elif active and self.spec.overlap == "skip":
+            self._end(run, f"skipped: run {active[-1].number} was still active")
+        elif self.spec.overlap == "replace":
+            for other in active:
+                other.replaced_by = other.replaced_by or run.number
+                self._store(other)
+
+    # -- the batches --------------------------------------------------------------------------------------------------
+
+    def _submit(self, run: Run) -> None:
+        operation_id = f"run-{self.framework_id}-{run.number}"
+        if operation_id not in self._orders:
+            self._orders[operation_id] = run
+            data = self.spec.batch({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
+            submission = Submission("batch", data, {CRON_LABEL: self.framework_id})
+            self._driving().order(submission.message(operation_id, Batch(batch_spec(data))))
+
+    def _tear_down(self, run: Run) -> None:
+        operation_id = OperationId(f"replace-{run.number}")
+        if operation_id not in self._orders:
+            self._orders[operation_id] = run
+            outcome = f"failed: replaced by run {run.replaced_by}"
+            self._driving().order(Teardown(FrameworkId(run.framework_id), operation_id, outcome))
+
+    def on_operation(self, result: OperationResult) -> None:
+        run = self._orders.pop(result.operation_id)
+        if run.framework_id:
+            return  # a teardown is repeated until the batch has ended
+        self.problem = "" if result.ok else f"run {run.number} is not submitted: {result.text}"
+        if result.ok:
+            run.framework_id = result.data.decode()
+            self._store(run)
+        elif result.reason in ("full", "invalid") and self._is_too_late(run.scheduled_s):
+            self._end(run, f"missed: {result.text}")
+
+    def on_rows(self, result: QueryResult) -> None:
+        run = self.runs.get(int(result.operation_id))
+        if run is None or run.outcome:
+            return
+        row: dict[str, Any] = json.loads(result.rows[0]) if result.rows else {"state": "removed"}
+        before = self.active()
+        if row["state"] == "removed":
+            self._end(run, row.get("outcome") or "ended with an unknown outcome", row.get("since_us", 0) // 1_000_000)
+        else:
+            self._seen_s[run.number] = self.now_s
+        self._add_due_run()
+        if self.active() != before:
+            self.set_timer("poll", 0)
+
+    # -- the records --------------------------------------------------------------------------------------------------
+
+    def _handled_until_now(self) -> None:
+        # Never backwards: a new leader's clock may be behind, and would repeat a run.
+        self.cursor.handled_s = max(self.cursor.handled_s, int(self.now_s))
+        self._store_cursor()
+
+    def _store_cursor(self) -> None:
+        self.persist(_CURSOR, msgspec.json.encode(self.cursor))
+
+    def _store(self, run: Run) -> None:
+        self.persist(f"{_RUN}{run.number}", msgspec.json.encode(run))
+
+    def _new_run(self, scheduled_s: int, manual: bool = False) -> Run:
+        run = self.runs[self.cursor.next_run] = Run(self.cursor.next_run, scheduled_s, manual)
+        self.cursor.next_run += 1
+        self._store_cursor()
+        self._store(run)
+        return run
+
+    def _end(self, run: Run, outcome: str, ended_s: int = 0) -> None:
+        run.outcome, run.ended_s = outcome, ended_s or int(self.now_s)
+        self._seen_s.pop(run.number, None)
+        self._store(run)
+        ended = sorted((one for one in self.runs.values() if one.outcome), key=lambda one: one.ended_s)
+        for old in ended[: -self.spec.history]:
+            del self.runs[old.number]
+            self.persist(f"{_RUN}{old.number}", None)
+
+    # -- operators ----------------------------------------------------------------------------------------------------
+
+    def on_instruction(self, instruction: Instruction) -> None:
+        try:
+            self._obey(json.loads(instruction.data))
+        except (ValueError, RecursionError, InvalidInput) as error:
+            self.answer(instruction, ok=False, reason="invalid", text=str(error))
+        else:
+            self.answer(instruction, data=json.dumps(self.show()).encode())
+            self._poll()
+
+    def _obey(self, instruction: object) -> None:
+        match instruction:
+            case {"do": "apply", "spec": data}:
+                self._apply(cron_spec(data))
+            case {"do": "trigger"}:
+                self._add_run(int(self.now_s), manual=True)
+            case {"do": "suspend" | "resume" as verb}:
+                if self.cursor.suspended != (verb == "suspend"):
+                    self.cursor.suspended = verb == "suspend"
+                    self._handled_until_now()
+            case {"do": "show"}:
+                pass
+            case _:
+                raise InvalidInput("do: a cron job takes the instructions apply, trigger, suspend, resume and show")
+
+    def _apply(self, spec: CronSpec) -> None:
+        if spec.name != self.name:
+            raise InvalidInput(f"name: {spec.name!r} is not {self.name!r}; apply it as a new cron job")
+        before = self.spec
+        self._use(spec)
+        self.persist(_SPEC, msgspec.json.encode(spec))
+        if (spec.schedule, spec.time_zone) != (before.schedule, before.time_zone):
+            self._handled_until_now()  # the past times of a new schedule were not missed
+
+    def show(self) -> dict[str, Any]:
+        """Return the settings and the runs, oldest first, with times in the job's time zone."""
+        text, suspended = self.schedule.text, self.cursor.suspended
+        runs = [
+            {
+                "run": run.number,
+                "scheduled": text(run.scheduled_s),
+                "manual": run.manual,
+                "framework_id": run.framework_id,
+                "ended": text(run.ended_s) if run.outcome else "",
+                "outcome": run.outcome,
+            }
+            for run in self.runs.values()
+        ]
+        return {
+            **{field: getattr(self.spec, field) for field in self.spec.__struct_fields__ if field != "task"},
+            "framework_id": self.framework_id,
+            "state": "suspended" if suspended else "active",
+            "next": "" if suspended else text(self.schedule.next_s(self.cursor.handled_s)),
+            "problem": self.problem,
+            "runs": runs,
+        }

@@ -1,0 +1,229 @@
+"""The actor of one job's scheduler: runs an ordinary framework driver whose records are stored in the registry.
+
+The actor reads the job's log, starts the driver, and turns the driver's Persist effects into writes to the log. It
+keeps the durability contract of actor.py: a message leaves only after all earlier records are committed.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+import msgspec
+from msgspec.structs import replace
+
+from ....actors.actor import SECOND_US, Actor, Context, Persist, Send, Stop, handles
+from ....actors.framework import Framework
+from ....actors.framework_parts.driver import USER_KEY, FrameworkActor
+from ....actors.framework_parts.subscription import SUBSCRIPTION
+from ....protocol.errors import MesosActorError, Unavailable
+from ....protocol.ids import Address, FrameworkId, Node, OperationId
+from ....protocol.messages.base import Message
+from ....protocol.messages.bounds import MAX_ID_CHARS
+from ....protocol.messages.jobs import JobPage, ReadJob, SchedulerEnded, StopScheduler, WriteJob
+from ....protocol.messages.progress import Progress, ReportProgress
+from ....protocol.messages.records import SubscriptionRecord, UserRecord
+from ....protocol.messages.scheduler import Instruction, OperationResult, Refused, Subscribe
+from ....protocol.senders import Sender
+from .log import JobLog
+from .progress import progress_of
+from .submission import Submission, read_state
+
+RETRY_US = SECOND_US
+MAX_HELD = 500_000
+"""Messages that wait for a write. A scheduler with more is restarted."""
+INSTRUCTIONS = "instructions"
+"""The key of the ids of the latest instructions that changed the state. A client repeats an instruction after a change
+of leader, and a repeated rollback would undo the first."""
+MAX_INSTRUCTIONS = 16
+SHOW = b'{"do": "show"}'
+REPORT_DELAY_US = SECOND_US
+"""Events within this time share one report of the job's progress."""
+REPORT_AGAIN_US = 10 * SECOND_US
+"""Interval of reports while there are faults, some of which end by time alone."""
+_RETRY, _FLUSH, _REQUEST, _REPORT = "log-retry", "log-flush", "log-", "job-report"
+
+MakeScheduler = Callable[[Submission], Framework]
+"""Returns the scheduler for a submission. Raises InvalidInput."""
+
+
+class HostedScheduler(Actor):
+    """Runs the scheduler of the job `framework_id` against `master`, and reports its end to `parent`."""
+
+    def __init__(self, framework_id: FrameworkId, master: Address, parent: Address, make: MakeScheduler) -> None:
+        self.framework_id = framework_id
+        self.driver: FrameworkActor | None = None
+        """None while the log is being read."""
+        self._master = master
+        self._parent = parent
+        self._make = make
+        self._submission: Submission
+        self._log = JobLog()
+        self._next_index = 0
+        self._instructions: list[str] = []
+        #: Requests to the master, of which the first is in flight, and the messages that wait for all of them.
+        self._requests: deque[ReadJob | WriteJob] = deque()
+        self._held: list[Send] = []
+        #: The next transaction, and the messages that wait for it.
+        self._changes: dict[str, bytes | None] = {}
+        self._held_next: list[Send] = []
+        #: The last report on this connection, and whether the timer for the next one is set.
+        self._reported: Progress | None = None
+        self._will_report = False
+
+    def on_start(self, ctx: Context) -> None:
+        self._read(ctx)
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        if sender != self._master:
+            super().on_message(ctx, sender, message)
+        elif isinstance(message, OperationResult | Refused) and message.operation_id.startswith(_REQUEST):
+            if self._requests and message.operation_id == self._requests[0].operation_id:
+                self._answered(ctx, message)
+        elif isinstance(message, Instruction):
+            self._drive(ctx, lambda driver: self._instruct(ctx, driver, message))
+            ctx.set_timer(_REPORT, 0)  # so that the journal has a change before the kills that it causes
+        else:
+            self._drive(ctx, lambda driver: driver.on_message(ctx, sender, message))
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        if name == _RETRY:
+            self._ask(ctx)
+        elif name == _FLUSH:
+            self._flush(ctx)
+        elif name == _REPORT:
+            self._report(ctx)
+        else:
+            self._drive(ctx, lambda driver: driver.on_timer(ctx, name))
+
+    def on_link_lost(self, ctx: Context, node: Node) -> None:
+        self._drive(ctx, lambda driver: driver.on_link_lost(ctx, node))
+
+    @handles(StopScheduler, sender=Sender.PORT)
+    def on_stop_scheduler(self, ctx: Context, _sender: Address, _message: StopScheduler) -> None:
+        ctx.stop("no longer assigned")
+
+    def _end(self, ctx: Context, text: str) -> None:
+        ctx.send(self._parent, SchedulerEnded(text[:MAX_ID_CHARS]))
+        ctx.stop(text)
+
+    # -- the driver ---------------------------------------------------------------------------------------------------
+
+    def _start_driver(self, ctx: Context) -> None:
+        self._submission, kept = read_state(self._log.state)
+        self._instructions = msgspec.json.decode(self._log.state.get(INSTRUCTIONS, b"[]"), type=list[str])
+        self.driver = FrameworkActor(self._make(self._submission), (self._master,))
+        records = {USER_KEY + key: UserRecord(data) for key, data in kept.items()}
+        ctx.recovered = {SUBSCRIPTION: SubscriptionRecord(self.framework_id), **records}
+        self._drive(ctx, lambda driver: driver.on_start(ctx))
+        ctx.recovered = {}
+
+    def _instruct(self, ctx: Context, driver: FrameworkActor, message: Instruction) -> None:
+        if message.operation_id in self._instructions:
+            message = replace(message, data=SHOW)
+        driver.on_message(ctx, self._master, message)
+        # The only instruction of a batch, cancel, is idempotent, and those for actors have tokens of their own.
+        if self._submission.kind in ("service", "cron") and any(isinstance(effect, Persist) for effect in ctx.effects):
+            self._instructions = [*self._instructions, message.operation_id][-MAX_INSTRUCTIONS:]
+            self._changes[INSTRUCTIONS] = msgspec.json.encode(self._instructions)
+
+    def _drive(self, ctx: Context, handler: Callable[[FrameworkActor], None]) -> None:
+        """Call a handler of the driver, collect its records, and hold back the messages that depend on them."""
+        if self.driver is None:
+            return
+        start, had_changes = len(ctx.effects), bool(self._changes)
+        try:
+            if len(self._held) + len(self._held_next) > MAX_HELD:
+                raise Unavailable(f"more than {MAX_HELD} messages waited for the registry")
+            handler(self.driver)
+        except MesosActorError as error:
+            ctx.effects[start:] = [Stop(str(error))]
+        effects, ctx.effects[start:] = ctx.effects[start:], []
+        for effect in effects:
+            if isinstance(effect, Send):
+                self._send(ctx, effect)
+            elif isinstance(effect, Stop):
+                self._end(ctx, str(self.driver.failure or effect.reason))
+                return
+            elif not isinstance(effect, Persist):
+                ctx.effects.append(effect)
+            elif effect.key != SUBSCRIPTION:  # the id is known, and a scheduler derives its end from its own records
+                self._changes[effect.key] = effect.record.data if isinstance(effect.record, UserRecord) else None
+        if self._changes and not had_changes:
+            ctx.set_timer(_FLUSH, 0)
+        if not self._will_report:
+            self._will_report = True
+            ctx.set_timer(_REPORT, REPORT_DELAY_US)
+
+    def _report(self, ctx: Context) -> None:
+        """Send the job's progress to the master if it has changed."""
+        self._will_report = False
+        if self.driver is None or not self.driver.author.connected:
+            return
+        progress = progress_of(self.driver.author, ctx.now_us)
+        if progress != self._reported:
+            self._reported = progress
+            ctx.send(self._master, ReportProgress(self.framework_id, progress))
+        if progress.faults:
+            ctx.set_timer(_REPORT, REPORT_AGAIN_US)
+
+    def _send(self, ctx: Context, send: Send) -> None:
+        if isinstance(send.message, Subscribe):  # epochs take the place of incarnations
+            self._reported = None
+            send = Send(send.to, replace(send.message, info=self._submission.info(send.message.info), force=True))
+        if self._changes:
+            self._held_next.append(send)
+        elif self._requests:
+            self._held.append(send)
+        else:
+            ctx.effects.append(send)
+
+    # -- the log ------------------------------------------------------------------------------------------------------
+
+    def _read(self, ctx: Context) -> None:
+        index = self._next_index
+        self._requests.append(ReadJob(OperationId(f"{_REQUEST}read-{index}"), self.framework_id, index))
+        self._ask(ctx)
+
+    def _flush(self, ctx: Context) -> None:
+        """Start writing the next transaction, unless one is in flight."""
+        if self._requests or not self._changes:
+            return
+        chunks, compacts = self._log.write(self._changes)
+        self._changes, self._held, self._held_next = {}, self._held_next, []
+        start, self._next_index = self._next_index, self._next_index + len(chunks)
+        for index, chunk in enumerate(chunks, start):
+            first_index = start if compacts and index == self._next_index - 1 else 0
+            operation_id = OperationId(f"{_REQUEST}write-{index}")
+            self._requests.append(WriteJob(operation_id, self.framework_id, index, chunk, first_index))
+        self._ask(ctx)
+
+    def _ask(self, ctx: Context) -> None:
+        ctx.send(self._master, self._requests[0])
+        ctx.set_timer(_RETRY, RETRY_US)
+
+    def _answered(self, ctx: Context, answer: OperationResult | Refused) -> None:
+        if isinstance(answer, Refused):
+            if answer.reason != "unavailable":
+                self._end(ctx, answer.text)
+            return
+        ctx.cancel_timer(_RETRY)
+        if isinstance(self._requests.popleft(), ReadJob):
+            self._replay(ctx, msgspec.msgpack.decode(answer.data, type=JobPage))
+        elif self._requests:
+            self._ask(ctx)
+        else:
+            ctx.effects += self._held
+            self._held = []
+            self._flush(ctx)
+
+    def _replay(self, ctx: Context, page: JobPage) -> None:
+        self._next_index = page.next_index
+        try:
+            self._log.replay(page.chunks)
+            if page.has_more:
+                self._read(ctx)
+            else:
+                self._start_driver(ctx)
+        except MesosActorError as error:
+            self._end(ctx, str(error))

@@ -1,0 +1,182 @@
+"""Requests about jobs: stores submissions in the registry chunk by chunk, and reads and writes the jobs' logs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from ....actors.actor import Context, handles
+from ....actors.composition import after_commit
+from ....actors.master_parts.leader_term import LeaderTerm
+from ....actors.master_parts.proposals import Operation, Request
+from ....actors.master_parts.registry_client import request_of
+from ....protocol.ids import Address, Principal
+from ....protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobKind, JobPage, ReadJob, SubmitJob, WriteJob
+from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
+from ....protocol.messages.scheduler import OperationResult
+from ....protocol.ownership import TRUSTED, id_token
+from ....protocol.senders import Sender
+from ....protocol.validation.rules import framework_error
+from .pools import SchedulerPools
+
+OPERATOR_FACTOR = 4
+"""The jobs of the cluster key may use this multiple of `max_registry_bytes_per_principal`."""
+MAX_PENDING_BYTES = 32 << 20
+"""The size of one principal's submissions that wait for the registry."""
+SMALL_BYTES = 8 << 10
+"""Smaller submissions are limited by the number of pending operations only, which is cheaper to check."""
+
+
+class Jobs:
+    """Handles SubmitJob, ReadJob and WriteJob."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        self.tables = term.tables
+        self.cluster = term.cluster
+        self.replies = term.tables.replies
+        self.registry = term.registry
+        self.frameworks = term.frameworks
+        self.pools = term.extensions.get(SchedulerPools)
+
+    @handles(SubmitJob, sender=Sender.ANYBODY)
+    def on_submit(self, ctx: Context, sender: Address, message: SubmitJob) -> None:
+        request = request_of(ctx, sender, message)
+        if refusal := self._refusal(request, message):
+            self.replies.refuse(ctx, sender, message, *refusal)
+            return
+        adopted = self.cluster.frameworks.get(message.framework_id)
+        owner = request.principal if adopted is None else adopted.info.principal
+        admit = AdmitFramework(
+            self.cluster.access.owned_by(owner, message.info),
+            message.operation_id,
+            ctx.now_us,
+            id_token(self.tables.term.id_key, self.registry.proposals),
+            0 if owner in TRUSTED else self.tables.settings.max_frameworks_per_principal,
+            self._max_bytes(owner),
+        )
+        job = Job(message.kind, message.digest, len(message.chunks), message.chunks[:1], 1)
+        command = CreateJob(admit, job, _size_bytes(message), message.framework_id)
+        self.registry.propose(ctx, _subject(request, message), command, request)
+
+    def _refusal(self, request: Request, message: SubmitJob) -> tuple[str, str] | None:
+        """Return the reason and text with which the submission is refused, or None."""
+        if request.principal.startswith("executor:"):
+            return "unauthorized", "An executor's key does not let it submit a job"
+        if not message.operation_id:
+            return "invalid", "SubmitJob.operation_id is empty; choose one, and repeat it on a retry"
+        if problem := framework_error(message.info, (), request.principal):
+            return "invalid", problem
+        subject = _subject(request, message)
+        if problem := self.frameworks.admission_error(subject, request.principal, message.info, message.operation_id):
+            return "unauthorized", problem
+        adopted = self.cluster.frameworks.get(message.framework_id)
+        if adopted is not None and adopted.connected and adopted.job is None:
+            return "invalid", f"Framework {message.framework_id} is connected; stop its scheduler first"
+        is_own = adopted is not None and adopted.info.principal == request.principal
+        if (
+            adopted
+            and is_own
+            and (problem := self.cluster.access.lost_role_error(request.principal, adopted.info.roles))
+        ):
+            return "unauthorized", problem
+        no_room = self.frameworks.room_error(subject, request.principal, message.operation_id)
+        if adopted is None and no_room:
+            return "full", no_room
+        if problem := self.pools.room_error(request.principal, message.kind, self._pending_jobs()):
+            return "full", problem
+        if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:
+            return "full", f"Over {MAX_PENDING_BYTES} bytes of jobs of '{request.principal}' wait; submit again later"
+        return None
+
+    def _pending_jobs(self) -> Iterator[tuple[Principal, JobKind]]:
+        for operation in self.registry.pending.all():
+            if isinstance(command := operation.command, CreateJob):
+                yield command.admit.info.principal, command.job.kind
+
+    def _pending_bytes(self, principal: Principal) -> int:
+        team = self.cluster.access.teammates(principal)
+        own = (operation for operation in self.registry.pending.all() if operation.principal in team)
+        messages = (request.message for operation in own for request in operation.requests)
+        return sum(_size_bytes(message) for message in messages if isinstance(message, SubmitJob))
+
+    def _max_bytes(self, owner: Principal) -> int:
+        return self.tables.settings.max_registry_bytes_per_principal * (OPERATOR_FACTOR if owner in TRUSTED else 1)
+
+    @after_commit(CreateJob, AppendToJob)
+    def job_written(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        record = next(one for one in committed.records if isinstance(one, FrameworkRecord))
+        if not record.removed:
+            if record.framework_id not in self.cluster.frameworks:
+                self.frameworks.framework_recovered(ctx, record)
+            framework = self.cluster.frameworks[record.framework_id]
+            framework.job = record.job
+            self.pools.add(ctx, framework)
+        for request in operation.requests:
+            if isinstance(request.message, SubmitJob):
+                self._continue_submission(ctx, request, request.message, record)
+            elif isinstance(request.message, WriteJob):
+                ctx.send(request.sender, OperationResult(request.message.operation_id, ok=True))
+
+    def _continue_submission(self, ctx: Context, request: Request, message: SubmitJob, record: FrameworkRecord) -> None:
+        """Propose the next chunk, or confirm the submission if none is left."""
+        job = record.job
+        if job is None or job.is_complete or record.removed:
+            is_own = message.framework_id or record.operation_id == message.operation_id
+            data = record.framework_id.encode()
+            ctx.send(request.sender, OperationResult(message.operation_id, True, "" if is_own else "exists", data=data))
+        elif job.submitted_chunks != len(message.chunks):
+            text = f"SubmitJob.digest {message.digest!r} belongs to other chunks; send the hash of these chunks"
+            self.replies.refuse(ctx, request.sender, message, "invalid", text)
+        else:
+            chunk, max_bytes = message.chunks[job.next_index], self._max_bytes(record.info.principal)
+            command = AppendToJob(record.framework_id, message.digest, job.next_index, chunk, 0, max_bytes)
+            self.registry.propose(ctx, _subject(request, message), command, request)
+
+    @handles(WriteJob, sender=Sender.ANYBODY)
+    def on_write(self, ctx: Context, sender: Address, message: WriteJob) -> None:
+        framework = self.cluster.frameworks.get(message.framework_id)
+        if framework is None or framework.job is None or not framework.is_run_by(sender, ctx.principal):
+            text = f"The sender is not the scheduler of job {message.framework_id}"
+            self.replies.refuse(ctx, sender, message, "unauthorized", text)
+        elif message.index < framework.job.next_index:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True))  # a retry: there is only one writer
+        else:
+            name, max_bytes = framework.framework_id, self._max_bytes(framework.info.principal)
+            command = AppendToJob(
+                name, framework.job.digest, message.index, message.chunk, message.first_index, max_bytes
+            )
+            self.registry.propose(ctx, ("job", name), command, request_of(ctx, sender, message))
+
+    @handles(ReadJob, sender=Sender.ANYBODY)
+    def on_read(self, ctx: Context, sender: Address, message: ReadJob) -> None:
+        name = message.framework_id
+        framework = self.cluster.frameworks.get(name) or self.cluster.removed.get(name)
+        if framework is None or framework.job is None:
+            self.replies.refuse(ctx, sender, message, "unknown-framework", f"The cluster has no job {name}")
+        elif not self.cluster.access.may_read(ctx.principal, framework.info):
+            self.replies.refuse(ctx, sender, message, "unauthorized", f"Job {name} belongs to another principal")
+        elif self.registry.pending.about(("job", name)) is not None:
+            # A new scheduler must see the last write of its predecessor.
+            self.replies.refuse(ctx, sender, message, "unavailable", f"Job {name} is being written; ask again")
+        else:
+            page = msgspec.msgpack.encode(_page(framework.job, message.index))
+            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))
+
+
+def _page(job: Job, index: int) -> JobPage:
+    """Return the chunks from `index` on, until they reach MAX_CHUNK_BYTES."""
+    start = end = min(len(job.chunks), max(0, index - job.first_index))
+    size_bytes = 0
+    while end < len(job.chunks) and size_bytes < MAX_CHUNK_BYTES:
+        size_bytes += len(job.chunks[end])
+        end += 1
+    return JobPage(job.chunks[start:end], job.first_index + end, end < len(job.chunks))
+
+
+def _subject(request: Request, message: SubmitJob) -> tuple[str, ...]:
+    return ("submit", request.principal, message.operation_id)
+
+
+def _size_bytes(message: SubmitJob) -> int:
+    return sum(map(len, message.chunks))

@@ -1,0 +1,86 @@
+"""The top-level actor of a scheduler process: runs the schedulers that its master assigns, and reports their ends."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from ....actors.actor import SECOND_US, Actor, Context, handles
+from ....actors.framework import Framework
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Address, actor_of, local
+from ....protocol.messages.bounds import MAX_FEW
+from ....protocol.messages.http import ActorFailed
+from ....protocol.messages.jobs import AssignJobs, PollJobs, SchedulerEnded, StopScheduler, scheduler_mailbox
+from ....protocol.senders import Sender
+from ..batch.scheduler import Batch
+from ..cron import Cron
+from ..service.scheduler import Service
+from ..specs.cron import MakeSchedule, cron_spec
+from ..specs.jobs import batch_spec, service_spec
+from .hosted import HostedScheduler
+from .submission import Submission
+
+POLL_INTERVAL_US = 2 * SECOND_US
+
+OtherKinds = Mapping[str, Callable[[Any], Framework]]
+"""For each kind of job that another feature adds, the function that returns its scheduler for a spec."""
+
+
+def make_scheduler(
+    make_schedule: MakeSchedule, submission: Submission, other_kinds: OtherKinds | None = None
+) -> Framework:
+    """Return the built-in scheduler for a submission. Raises InvalidInput for an invalid spec."""
+    if submission.kind == "service":
+        return Service(service_spec(submission.spec))
+    if submission.kind == "cron":
+        return Cron(cron_spec(submission.spec), make_schedule)
+    if submission.kind != "batch":
+        return (other_kinds or {})[submission.kind](submission.spec)
+    spec = batch_spec(submission.spec)
+    if spec.saves_output:
+        raise InvalidInput("task.stdout, task.stderr: a batch that the cluster runs saves no files; leave them out")
+    return Batch(spec)
+
+
+class SchedulerRunner(Actor):
+    """Polls `master` with `token`. The master restarts failed schedulers by assigning them again."""
+
+    def __init__(self, master: Address, token: str, make_schedule: MakeSchedule, other_kinds: OtherKinds) -> None:
+        self._master = master
+        self._token = token
+        self._make = partial(make_scheduler, make_schedule, other_kinds=other_kinds)
+        self._sequence = 0
+        #: mailbox -> epoch, for all assigned schedulers
+        self._assigned: dict[str, int] = {}
+        #: epoch -> reason, for the assigned schedulers that have ended
+        self._ended: dict[int, str] = {}
+
+    def on_start(self, ctx: Context) -> None:
+        self.on_timer(ctx, "poll")
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        ctx.send(self._master, PollJobs(self._token, tuple(self._ended.items())[:MAX_FEW]))
+        ctx.set_timer(name, POLL_INTERVAL_US)
+
+    @handles(AssignJobs, sender=Sender.ANYBODY)
+    def on_assign(self, ctx: Context, sender: Address, message: AssignJobs) -> None:
+        if sender != self._master or message.sequence <= self._sequence:
+            return
+        self._sequence = message.sequence
+        before, self._assigned = self._assigned, {}
+        for epoch, framework_id in message.jobs:
+            mailbox = scheduler_mailbox(epoch)
+            self._assigned[mailbox] = epoch
+            if before.pop(mailbox, None) is None:
+                ctx.spawn(mailbox, partial(HostedScheduler, framework_id, self._master, local(ctx.name), self._make))
+        for mailbox, epoch in before.items():
+            if self._ended.pop(epoch, None) is None:
+                ctx.send(local(mailbox), StopScheduler())
+
+    @handles(SchedulerEnded, ActorFailed, sender=Sender.PORT)
+    def on_ended(self, ctx: Context, sender: Address, message: SchedulerEnded | ActorFailed) -> None:
+        if epoch := self._assigned.get(actor_of(sender)):
+            crashed = "the scheduler crashed; see actor_failed in the leading master's log"
+            self._ended[epoch] = message.text if isinstance(message, SchedulerEnded) else crashed

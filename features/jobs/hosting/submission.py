@@ -1,0 +1,70 @@
+"""The submission of a job: the first transaction of its log, with the spec from which its scheduler is built."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from ....actors.framework import Framework
+from ....actors.framework_parts.driver import MAX_KEPT_BYTES, USER_KEY
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import FrameworkId, OperationId
+from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
+from ....protocol.messages.values import FrameworkInfo
+from .log import chunks_of
+
+SUBMISSION = "submission"
+"""The key of the Submission in a job's state."""
+MAX_RECORDED_SPEC_BYTES = MAX_KEPT_BYTES - 1_024
+MIN_FAILOVER_TIMEOUT_MS = 600_000
+"""Each change of leader restarts the schedulers, which must not end their tasks."""
+
+
+class Submission(msgspec.Struct, frozen=True):
+    """A job as its user defined it. `spec` is parsed TOML or JSON; `labels` are added to the framework's labels."""
+
+    kind: JobKind
+    spec: Any
+    labels: dict[str, str] = {}
+
+    def info(self, own: FrameworkInfo) -> FrameworkInfo:
+        """Return the job's FrameworkInfo, given the scheduler's own."""
+        timeout_ms = max(own.failover_timeout_ms, MIN_FAILOVER_TIMEOUT_MS)
+        return msgspec.structs.replace(own, labels=own.labels | self.labels, failover_timeout_ms=timeout_ms)
+
+    def message(
+        self, operation_id: str, scheduler: Framework, framework_id: str = "", kept: Mapping[str, bytes] | None = None
+    ) -> SubmitJob:
+        """Return the request that creates the job. `framework_id` and `kept` are the id and records of a framework that
+        becomes the job. Raises InvalidInput if the job is too large."""
+        records = {USER_KEY + key: data for key, data in (kept or {}).items()}
+        chunks = chunks_of({SUBMISSION: msgspec.json.encode(self), **records})
+        if len(chunks) > MAX_SUBMITTED_CHUNKS:
+            raise InvalidInput(
+                f"{self.kind} {scheduler.name}: has {sum(map(len, chunks))} bytes with its files, and at most "
+                f"{MAX_SUBMITTED_CHUNKS * MAX_CHUNK_BYTES} are accepted; split it, or put the files on the agents"
+            )
+        digest = hashlib.blake2b(b"".join(chunks), digest_size=16).hexdigest()
+        info = self.info(scheduler.info())
+        return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, FrameworkId(framework_id))
+
+
+def check_record_size(size_bytes: int) -> None:
+    """Raise InvalidInput if a spec of this size does not fit in the one record in which its scheduler persists it."""
+    if size_bytes > MAX_RECORDED_SPEC_BYTES:
+        raise InvalidInput(
+            f"uris: the definition has {size_bytes} bytes with its files, and a service or cron job may have "
+            f"{MAX_RECORDED_SPEC_BYTES}; put the files where the agents can fetch them"
+        )
+
+
+def read_state(state: Mapping[str, bytes]) -> tuple[Submission, dict[str, bytes]]:
+    """Return the submission and the scheduler's records in a job's state. Raises InvalidInput."""
+    try:
+        submission = msgspec.json.decode(state.get(SUBMISSION, b""), type=Submission)
+    except msgspec.DecodeError as error:
+        raise InvalidInput(f"the job has no valid submission ({error}); submit the job again") from None
+    return submission, {key.removeprefix(USER_KEY): data for key, data in state.items() if key.startswith(USER_KEY)}

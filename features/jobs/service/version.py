@@ -1,0 +1,109 @@
+"""One version of a service: its spec, and the launch data derived from it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from ....actors.constraints import first_unmet
+from ....protocol.ids import TaskId
+from ....protocol.message_sizes import task_bytes
+from ....protocol.messages.discovery import Discovery, NamedPort
+from ....protocol.messages.values import Offer, Task
+from ....protocol.resources.bundle import Resources
+from ..batch.state import INDEX
+from ..placement import fill
+from ..specs.jobs import ServiceSpec
+from ..specs.sidecars import MAX_GROUPS_PER_VERSION
+from ..specs.task_shape import duration_ms
+
+NUMBERS_BYTES = 256
+"""Size allowed for a task beyond its command and resources: the numbers in its id and environment."""
+PORT_BYTES = 32
+"""Size allowed for one port in the environment and the discovery metadata."""
+
+
+class Version:
+    """A spec with a version number, which distinguishes its tasks from those of other versions."""
+
+    def __init__(self, number: int, spec: ServiceSpec) -> None:
+        where = f"service ({spec.name})"
+        self.number = number
+        self.spec = spec
+        self.shutdown_delay_ms = spec.shutdown_delay_ms(where)
+        self.command = spec.to_command()
+        self.resources = spec.total_resources(where)
+        self.constraints = spec.parsed_constraints(where)
+        self.limits = spec.task_limits(where)
+        self.checks = spec.checks(where)
+        self.sidecars = spec.sample_sidecars()
+        self.grace_ms = duration_ms(spec.kill_grace, where)
+
+    def runs_the_same_as(self, other: Version) -> bool:
+        """Whether both versions run identical tasks. Notation (`1GiB`, `1024`) and service-level settings (number of
+        copies, update policy) are ignored."""
+        return self._of_the_task() == other._of_the_task()
+
+    def _of_the_task(self) -> tuple[Any, ...]:
+        publish = self.spec.container.publish if self.spec.container is not None else ()
+        plain = (self.command, self.resources, self.constraints, self.limits, self.grace_ms, self.sidecars)
+        volume = self.spec.volume and (self.spec.volume.size_milli, self.spec.mounts(0))
+        return (*plain, volume, self.spec.ports, publish, self.checks, self.shutdown_delay_ms)
+
+    def with_service_of(self, spec: ServiceSpec) -> ServiceSpec:
+        """This version's spec, with the service-level settings of `spec`."""
+        return msgspec.structs.replace(self.spec, **{name: getattr(spec, name) for name in ServiceSpec.of_the_service})
+
+    def refusal(self, offer: Offer) -> str | None:
+        """Why the agent of `offer` cannot run a task of this version, or None."""
+        return first_unmet(self.constraints, offer)
+
+    def fit(self, available: Resources, most: int, room_bytes: int) -> tuple[list[Resources], Resources, int]:
+        """Return the resources of up to `most` tasks that fit in `available` and in `room_bytes` of a message, and the
+        remainder of both."""
+        most = min(most, MAX_GROUPS_PER_VERSION) if self.sidecars else most
+        if most <= 0:
+            return [], available, room_bytes
+        bundles, rest = fill(available, self.resources, self.spec.ports, most, self.spec.fixed_ports())
+        if not bundles:
+            return [], available, room_bytes
+        size = self._most_bytes(bundles)
+        if size * len(bundles) > room_bytes:
+            most = room_bytes // size
+            bundles, rest = fill(available, self.resources, self.spec.ports, most, self.spec.fixed_ports())
+        return bundles, rest, room_bytes - size * len(bundles)
+
+    def _most_bytes(self, bundles: Sequence[Resources]) -> int:
+        """The maximum encoded size of a task with any of these bundles."""
+        nothing = Resources(())
+        plain = Task(TaskId(""), nothing, self.command, name=self.spec.name, limits=self.limits)
+        size = (
+            task_bytes(msgspec.structs.replace(plain, **self.checks))
+            + NUMBERS_BYTES
+            + len(self.spec.name)
+            + (self.spec.ports + len(self.spec.fixed_ports())) * PORT_BYTES
+        )
+        size += sum(task_bytes(one) + 2 * NUMBERS_BYTES for one in self.sidecars)
+        return size + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
+
+    def task(self, task_id: TaskId, index: int, resources: Resources) -> tuple[Task, tuple[int, ...]]:
+        """The task of this version for copy `index`, and the numbers of its ports."""
+        command, ports = self.spec.port_command(self.command, resources)
+        command.env[INDEX] = str(index)
+        if self.spec.volume is not None:
+            command = msgspec.structs.replace(command, mounts=self.spec.mounts(index))
+        fixed = self.spec.fixed_ports()
+        task = Task(
+            task_id=task_id,
+            name=self.spec.name,
+            resources=resources,
+            command=command,
+            # Without fixed ports, the order of the resources is already that of PORT0, PORT1, ...
+            discovery=Discovery(ports=tuple(map(NamedPort, (*ports, *fixed)))) if fixed else None,
+            shutdown_delay_ms=self.shutdown_delay_ms,
+            kill_grace_ms=self.grace_ms,
+            limits=self.limits,
+        )
+        return self.spec.with_sidecars(self.spec.with_checks(task)), ports

@@ -1,0 +1,184 @@
+"""The volumes of a service's copies. A copy is placed once, and from then on runs only where its volume is.
+
+The agent of each volume, the copy's home, is persisted before the volume is created. The leader's query `volumes`
+corrects it: a copy adopts a volume that an earlier service of its name left, and is placed anew if its volume was never
+created, was destroyed, or is on an agent that is gone. While the agent is only away, the copy waits. No volume is
+created while an agent that may have it is away.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from ....actors.reservations import plans
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import AgentId
+from ....protocol.message_sizes import MAX_TASKS_BYTES
+from ....protocol.messages.clients import QueryResult
+from ....protocol.messages.operations import BEING_MEASURED
+from ....protocol.messages.scheduler import OperationResult
+from ....protocol.messages.values import Launch, Offer
+from ....protocol.resources.bundle import Resources
+from ..specs.sidecars import launches
+from ..specs.volume_table import VolumeTable
+from .copies import Copy
+from .state import Missing, ServiceState
+from .version import Version
+
+ASK_AGAIN_US = 5_000_000
+"""Interval of the query while a copy is missing."""
+MAX_COPIES_PER_OFFER = 100
+_HOME = "home/"
+
+
+class ServiceVolumes:
+    """`homes` maps the index of a copy to the agent of its volume."""
+
+    def __init__(self, state: ServiceState, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None]):
+        self._state = state
+        self._persist = persist
+        self.homes = {
+            int(key[len(_HOME) :]): AgentId(data.decode()) for key, data in kept.items() if key.startswith(_HOME)
+        }
+        self.may_create: set[int] = set()
+        """The copies for which the leader has listed no volume, when it had heard from all agents that it expects."""
+        self.ask_at_us = 0
+        #: the id of the latest query, and the generations of the copies that had no task then
+        self._asked: tuple[str, dict[int, int]] = ("", {})
+        #: index -> why the copy did not fit the last offer of its home
+        self._obstacles: dict[int, str] = {}
+        #: index -> why the leader refused the last operation for the copy
+        self._refusals: dict[int, str] = {}
+        #: index -> why a copy without a home may not create its volume
+        self._doubts: dict[int, str] = {}
+
+    def _set_home(self, index: int, agent_id: AgentId | None) -> None:
+        if agent_id is None:
+            del self.homes[index]
+        else:
+            self.homes[index] = agent_id
+        self._persist(f"{_HOME}{index}", None if agent_id is None else agent_id.encode())
+
+    # -- where the volumes are
+
+    def question(self, now_us: int) -> str:
+        """The id of a query to send now; empty if none is due."""
+        idle = {copy.index: copy.generation for copy in self._state.copies.values() if _is_idle(copy)}
+        if now_us < self.ask_at_us and idle.items() <= self._asked[1].items():
+            return ""
+        self.ask_at_us = now_us + ASK_AGAIN_US
+        self._asked = (f"volumes-{now_us}", idle)
+        return self._asked[0]
+
+    def learn(self, result: QueryResult, table: VolumeTable) -> bool:
+        """Correct the homes by the answer to `question`. Returns whether a copy may now be placed differently."""
+        if result.operation_id != self._asked[0]:
+            return False
+        before, listed = (self.may_create, dict(self.homes)), [json.loads(row) for row in result.rows]
+        is_whole = not result.next and any(row["state"] == "visible" for row in listed)
+        silent = {row["agent_id"]: row["hostname"] for row in listed if row["agent_id"] and "volume_id" not in row}
+        found: dict[str, list[AgentId]] = {}
+        for row in listed:
+            found.setdefault(row.get("volume_id", ""), []).append(AgentId(row["agent_id"]))
+        self._doubts = {}
+        for index, generation in self._asked[1].items():
+            agents, home = found.get(table.id_of(self._state.spec.name, index), []), self.homes.get(index)
+            is_current = self._state.copies[index].generation == generation and is_whole
+            if is_current and home not in (*agents, *silent) and (len(agents) == 1 or home):
+                self._set_home(index, agents[0] if len(agents) == 1 else None)
+            if agents or silent or not is_whole:
+                self._doubts[index] = _doubt(agents, [*silent.values()])
+        self.may_create = self._asked[1].keys() - self.homes.keys() - self._doubts.keys()
+        return before != (self.may_create, self.homes)
+
+    def note(self, result: OperationResult) -> None:
+        """Remember the outcome of the first operation before a launch."""
+        index = int(result.operation_id.partition("/")[0])
+        self._refusals.pop(index, None)
+        if result.reason == "invalid" and not result.text.startswith("Operation attempted with invalid offers"):
+            self._refusals[index] = result.text
+
+    def waits_for(self, copy: Copy) -> str:
+        """Why a copy without a task is not placed like any other; empty if it is."""
+        if not _is_idle(copy):
+            return ""
+        if copy.index in self._refusals:
+            return f"its volume was refused: {self._refusals[copy.index]}"
+        if copy.failures:
+            return ""
+        if copy.index not in self.homes:
+            return "" if copy.index in self.may_create else self._doubts.get(copy.index, _doubt((), ()))
+        obstacle = self._obstacles.get(copy.index)
+        return f"its volume is on {self.homes[copy.index]}" + (f": {obstacle}" if obstacle else "")
+
+    # -- launching
+
+    def split(self, missing: Sequence[Missing], offers: Sequence[Offer]) -> tuple[list[list[Missing]], list[Missing]]:
+        """Return (for each offer, the missing copies whose home it is; the copies that may be placed anywhere)."""
+        at_home = [_only(missing, lambda copy, at=offer.agent_id: self.homes.get(copy.index) == at) for offer in offers]  # type: ignore[misc]
+        return at_home, _only(missing, lambda copy: copy.index in self.may_create and copy.index not in self.homes)
+
+    def place(self, offer: Offer, now_us: int, share: Sequence[Missing]) -> Iterator[Launch]:
+        """Launch the copies of `share` that fit, each after the operations that create or resize its volume."""
+        free, room_bytes = offer.resources, MAX_TASKS_BYTES
+        for version, copies, launch in share:
+            for copy in filter(_is_idle, copies[:MAX_COPIES_PER_OFFER]):
+                try:
+                    plan, volume = self._volume(offer, free, version, copy.index)
+                    bundles, rest, room_bytes = version.fit(plans.after(plan, free) - volume, 1, room_bytes)
+                    if not bundles:
+                        raise InvalidInput(f"{version.resources} and its ports are not free there")
+                except InvalidInput as error:
+                    self._obstacles[copy.index] = str(error)
+                    continue
+                free = rest
+                self._obstacles.pop(copy.index, None)
+                is_early = bool(plan) and BEING_MEASURED in self._refusals.get(copy.index, "")
+                if not is_early:
+                    self._refusals.pop(copy.index, None)
+                if copy.index not in self.homes:
+                    self._set_home(copy.index, offer.agent_id)
+                named = [replace(one, operation_id=f"{copy.index}/{copy.generation}") for one in plan[:1]]
+                yield from (Launch((), preceded_by=operation) for operation in (*named, *plan[1:]))
+                if is_early:
+                    continue  # the task would fail with the operation, and count against the update
+                task = launch(copy, version, bundles[0] + volume, offer.agent_id, now_us)
+                yield from launches([task])
+
+    def _volume(self, offer: Offer, free: Resources, version: Version, index: int) -> tuple[plans.Plan, Resources]:
+        """The operations for the volume of a copy, and the volume after them. Raises InvalidInput."""
+        spec, table = version.spec, version.spec.volume
+        assert table is not None
+        if refusal := version.refusal(offer):
+            raise InvalidInput(refusal)
+        volume_id = table.id_of(spec.name, index)
+        if index not in self.homes:
+            plan = plans.creation(free, spec.role, volume_id, table.size_milli, table.name, root=table.disk)
+        elif not (found := free.reserved(spec.role).volumes(volume_id)):
+            raise InvalidInput("it is in use, or on offer to another framework")
+        elif found.entries[0].details is not None and found.entries[0].details.is_mount:
+            plan = []  # it has the size of its disk
+        else:
+            plan = plans.resizing(free, found.entries[0], table.size_milli)
+        return plan, plans.after(plan, free).reserved(spec.role).volumes(volume_id)
+
+
+def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:
+    """Why a copy has no home, given the agents that have its volume and the hosts whose volumes are not known."""
+    if len(agents) > 1:
+        return f"its volume exists on {agents[0]} and on {agents[1]}; destroy the one that is not needed"
+    if silent_hosts:
+        return f"its volume may be on {', '.join(silent_hosts[:3])}; start that agent, or mark it gone"
+    return "the leader has not listed the volumes of its role yet"
+
+
+def _is_idle(copy: Copy) -> bool:
+    return not copy.task_id and not (copy.successor is not None and copy.successor.task_id)
+
+
+def _only(missing: Sequence[Missing], wanted: Callable[[Copy], bool]) -> list[Missing]:
+    chosen = (one._replace(copies=list(filter(wanted, one.copies))) for one in missing)
+    return [one for one in chosen if one.copies]

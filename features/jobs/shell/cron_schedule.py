@@ -1,0 +1,52 @@
+"""Evaluation of cron expressions in a time zone, by cronsim and zoneinfo. Not pure: zoneinfo reads the zone's file."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from ....protocol.errors import InvalidInput
+from ....protocol.resources.text import shown
+
+ALIASES = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+}
+MAX_EXPRESSION_CHARS = 500
+_FIX = f"write minute, hour, day of month, month and day of week, as in '30 2 * * MON-FRI', or {', '.join(ALIASES)}"
+
+
+class CronSchedule:
+    """The times of `expression` in `time_zone`, in seconds since 1970. Raises InvalidInput if either is invalid."""
+
+    def __init__(self, expression: str, time_zone: str) -> None:
+        self._expression = ALIASES.get(expression, expression)
+        try:
+            self._zone = ZoneInfo(time_zone)
+        except (ZoneInfoNotFoundError, ValueError, OSError, ImportError, TypeError, RecursionError):
+            raise InvalidInput(
+                f"time_zone: {shown(time_zone)} is not known; write an IANA name, such as 'Europe/Berlin' or 'UTC'"
+            ) from None
+        if len(self._expression.split()) != 5 or len(expression) > MAX_EXPRESSION_CHARS:
+            raise InvalidInput(f"schedule: {shown(expression)} is not a cron expression; {_FIX}")
+        self.next_s(0)
+
+    def next_s(self, after_s: int) -> int:
+        """Return the first time after `after_s`. Raises InvalidInput if there is none."""
+        from cronsim import CronSim, CronSimError  # not imported for batches and services
+
+        try:
+            for time in CronSim(self._expression, datetime.fromtimestamp(after_s, self._zone)):
+                # Within an hour that the clocks repeat, the first results can be from the hour's first pass.
+                if time.timestamp() > after_s:
+                    return int(time.timestamp())
+        except (CronSimError, ValueError) as error:
+            raise InvalidInput(f"schedule: {shown(self._expression)}: {error}; {_FIX}") from None
+        raise InvalidInput(f"schedule: {shown(self._expression)} matches no date; change its days or months")
+
+    def text(self, time_s: int) -> str:
+        """Return the time in ISO 8601, with the zone's offset."""
+        return datetime.fromtimestamp(time_s, self._zone).isoformat()

@@ -1,0 +1,137 @@
+"""The table `container` of a batch's or service's spec, and the same from options of the command line.
+
+[task.container]
+image = "python:3.12"
+volumes = ["/srv/data:/data:ro"]
+network = "bridge"
+publish = ["PORT0:8080", "31053:53/udp"]
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.values import Command, ContainerSpec, GroupVolume, PortMapping, Volume
+from ....protocol.resources.text import shown
+from ....protocol.validation.container import container_error
+from ....protocol.validation.network import MAX_PORT, MAX_PORTS
+
+_MODES = {"ro": True, "rw": False}
+_PUBLISHED = re.compile(r"(PORT)?([0-9]{1,5}):([0-9]{1,5})(?:/(tcp|udp))?", re.ASCII).fullmatch
+
+
+class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A command's container (ContainerSpec in protocol/messages/values.py), with `volumes` in user syntax."""
+
+    image: str = ""
+    type: str = ""
+    volumes: tuple[str, ...] = ()
+    """`HOST:CONTAINER`, both absolute paths; append `:ro` for read-only."""
+    network: str = "host"
+    pull: str = "missing"
+    read_only_root: bool = False
+    entrypoint: tuple[str, ...] | None = None
+    publish: tuple[str, ...] = ()
+    """`HOST:CONTAINER` forwards a host port into the container; append `/udp` for UDP. HOST is a port number, which is
+    taken from the offer, or `PORT0`, `PORT1`, ... for a port assigned through `ports`."""
+    hostname: str = ""
+    dropped_capabilities: tuple[str, ...] = ()
+
+    def to_spec(self, where: str) -> ContainerSpec:
+        """Raises InvalidInput naming the field, the value and the fix."""
+        stand_ins = self._stand_ins(where)
+        spec = ContainerSpec(
+            image=self.image,
+            type=self.type,
+            volumes=tuple(parse_volume(text, f"{where}.volumes") for text in self.volumes),
+            network=self.network,
+            pull=self.pull,
+            read_only_root=self.read_only_root,
+            entrypoint=self.entrypoint,
+            hostname=self.hostname,
+            dropped_capabilities=self.dropped_capabilities,
+            ports=tuple(self._mapping(one, f"{where}.publish", stand_ins) for one in self.publish),
+        )
+        if problem := container_error(spec):
+            raise InvalidInput(f"{where}: {problem}")
+        return spec
+
+    def fixed_ports(self, where: str) -> tuple[int, ...]:
+        """The host's ports that are named by number, ascending. Raises InvalidInput."""
+        found = [_parts(text, where) for text in self.publish]
+        return tuple(sorted({number for is_fixed, number, _, _ in found if is_fixed}))
+
+    def most_ports(self, where: str) -> int:
+        """How many `ports` a task needs to cover its references to `PORT0`, `PORT1`, ... Raises InvalidInput."""
+        found = [_parts(text, where) for text in self.publish]
+        return max((number + 1 for is_fixed, number, _, _ in found if not is_fixed), default=0)
+
+    def at(self, command: Command, held: Sequence[int]) -> Command:
+        """The command with `PORT0`, `PORT1`, ... resolved to the ports in `held`."""
+        if command.container is None or not self.publish:
+            return command
+        ports = tuple(self._mapping(text, "publish", held) for text in self.publish)
+        return msgspec.structs.replace(command, container=msgspec.structs.replace(command.container, ports=ports))
+
+    def _stand_ins(self, where: str) -> Sequence[int]:
+        """Placeholders for ports that are not assigned yet, distinct from each other and from fixed ports. Raises
+        InvalidInput for a port that is published twice."""
+        seen: set[tuple[bool, int, str]] = set()
+        for text in self.publish:
+            is_fixed, number, _, protocol = _parts(text, f"{where}.publish")
+            if (is_fixed, number, protocol) in seen:
+                port = shown(text.partition(":")[0])
+                raise InvalidInput(f"{where}.publish: {port} is there twice for {protocol}: let each lead to one place")
+            seen.add((is_fixed, number, protocol))
+        named = {number for is_fixed, number, _ in seen if is_fixed}
+        return [port for port in range(MAX_PORT, MAX_PORT - 2 * MAX_PORTS - 1, -1) if port not in named]
+
+    @staticmethod
+    def _mapping(text: str, where: str, held: Sequence[int]) -> PortMapping:
+        is_fixed, number, inside, protocol = _parts(text, where)
+        if not is_fixed:
+            if number >= len(held):
+                raise InvalidInput(f"{where}: {shown(text)} needs {number + 1} ports, and the task has {len(held)}")
+            number = held[number]
+        return PortMapping(number, inside, protocol)
+
+
+def _parts(text: str, where: str) -> tuple[bool, int, int, str]:
+    """Parse into (whether the host port is fixed, its number or the N of `PORTN`, container port, protocol)."""
+    match = _PUBLISHED(text)
+    if match is None:
+        raise InvalidInput(
+            f"{where}: {shown(text)} is no published port; write HOST:CONTAINER or HOST:CONTAINER/udp, with numbers, "
+            "or PORT0, PORT1, ... for HOST"
+        )
+    is_fixed, number = match[1] is None, int(match[2])
+    if not is_fixed and number >= MAX_PORTS:
+        raise InvalidInput(
+            f"{where}: {shown(text)}: a task has at most {MAX_PORTS} ports, PORT0 to PORT{MAX_PORTS - 1}"
+        )
+    return is_fixed, number, int(match[3]), match[4] or "tcp"
+
+
+def parse_volume(text: str, where: str) -> Volume:
+    """`HOST:CONTAINER`, `HOST:CONTAINER:ro` or `HOST:CONTAINER:rw`. Raises InvalidInput."""
+    parts = text.split(":")
+    mode = parts.pop() if len(parts) == 3 else "rw"
+    if len(parts) != 2 or mode not in _MODES or not all(part.startswith("/") for part in parts):
+        raise InvalidInput(
+            f"{where}: {shown(text)} is no volume; write HOST:CONTAINER or HOST:CONTAINER:ro, absolute paths without a "
+            "colon"
+        )
+    return Volume(parts[0], parts[1], _MODES[mode])
+
+
+def parse_group_volume(text: str) -> GroupVolume:
+    """Parse `NAME`, `NAME:PATH` or `NAME:PATH:ro`. Raises InvalidInput."""
+    parts = text.split(":")
+    mode = parts.pop() if len(parts) > 1 and parts[-1] in _MODES else "rw"
+    if len(parts) > 2:
+        raise InvalidInput(f"group_volumes: {shown(text)} is no volume; write NAME, NAME:PATH or NAME:PATH:ro")
+    return GroupVolume(parts[0], parts[-1], _MODES[mode])

@@ -1,0 +1,87 @@
+"""The spec of a cron job: a batch, and the schedule on which the batch runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol
+
+import msgspec
+
+from ....protocol.errors import InvalidInput
+from ....protocol.resources.text import shown
+from ..hosting.submission import check_record_size
+from .checks import check_plain, check_text
+from .jobs import batch_spec, convert
+from .task_shape import Amount, duration_ms
+
+OVERLAP_POLICIES = ("skip", "allow", "replace")
+MAX_HISTORY = 1_000
+MIN_STARTING_DEADLINE_MS = 10_000
+"""With a shorter deadline, a change of leader would make runs count as missed."""
+
+
+class Schedule(Protocol):
+    """The times of a cron expression in a time zone, in seconds since 1970. See shell/cron_schedule.py."""
+
+    def next_s(self, after_s: int) -> int:
+        """Return the first time after `after_s`."""
+        ...
+
+    def text(self, time_s: int) -> str:
+        """Return the time in ISO 8601, with the zone's offset."""
+        ...
+
+
+MakeSchedule = Callable[[str, str], Schedule]
+"""Returns the schedule for a cron expression and the name of a time zone. Raises InvalidInput."""
+
+
+class CronSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A batch that runs on a schedule. (Kubernetes: CronJob)"""
+
+    name: str
+    schedule: str
+    """A cron expression of five fields, or @hourly, @daily, @weekly, @monthly or @yearly."""
+    task: list[dict[str, Any]]
+    """The groups of the batch, as the user wrote them."""
+    role: str = "*"
+    priority: int = 0
+    time_zone: str = "UTC"
+    overlap: str = "skip"
+    """What happens if a run is due while another is active: `skip` the new run, `allow` both, or `replace` the old."""
+    starting_deadline: Amount = "1h"
+    """A run that could not be submitted this long after its time is recorded as missed."""
+    history: int = 50
+    """The number of ended runs that are remembered."""
+
+    @property
+    def starting_deadline_s(self) -> float:
+        return duration_ms(self.starting_deadline, "starting_deadline") / 1000
+
+    def batch(self, env: dict[str, str]) -> dict[str, Any]:
+        """Return the spec of one run, whose tasks have the additional environment variables `env`."""
+        groups = [{**group, "env": group.get("env", {}) | env} if env else group for group in self.task]
+        return {"name": self.name, "role": self.role, "task": groups} | (
+            {"priority": self.priority} if self.priority else {}
+        )
+
+
+def cron_spec(data: Any) -> CronSpec:
+    """Build a cron spec from parsed TOML or JSON, and validate all but its schedule. Raises InvalidInput."""
+    spec = convert(data, CronSpec)
+    check_plain(spec.name, "cron")
+    batch = batch_spec(spec.batch({}))
+    batch.check_names()
+    check_text(spec.schedule, "schedule")
+    check_text(spec.time_zone, "time_zone")
+    if batch.saves_output:
+        raise InvalidInput("task.stdout, task.stderr: a cron job saves no files; read output with: mesos-actor logs")
+    if spec.overlap not in OVERLAP_POLICIES:
+        raise InvalidInput(f"overlap: {shown(spec.overlap)} is not one of {', '.join(OVERLAP_POLICIES)}")
+    if not 1 <= spec.history <= MAX_HISTORY:
+        raise InvalidInput(f"history: {spec.history} is not from 1 to {MAX_HISTORY}")
+    if spec.starting_deadline_s * 1000 < MIN_STARTING_DEADLINE_MS:
+        least = f"{MIN_STARTING_DEADLINE_MS // 1000}s"
+        raise InvalidInput(f"starting_deadline: {shown(spec.starting_deadline)} is too short; write {least} or more")
+    check_record_size(len(msgspec.json.encode(spec)))
+    return spec

@@ -1,0 +1,63 @@
+"""Dependencies of a batch's group: other groups, and the results that they must have.
+
+`map`: every instance of `map` has finished. `map:failed`: `map` has ended, and an instance did not finish. `map:ended`:
+`map` has ended with any result. `map:same-index`: instance N waits only for instance N of `map` to succeed. (Slurm's
+afterok, afternotok, afterany and aftercorr.)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from ....protocol.errors import InvalidInput
+
+FINISHED = "finished"
+"""The group or instance succeeded. Instances that an operator cancelled are ignored."""
+FAILED = "failed"
+"""It did not finish, or never ran because a dependency did not finish."""
+SKIPPED = "skipped"
+"""It waited for a failure that did not occur."""
+ENDED = "ended"
+SAME_INDEX = "same-index"
+
+CONDITIONS = (FINISHED, FAILED, ENDED, SAME_INDEX)
+
+
+class Dependency(NamedTuple):
+    """One dependency: a name and the required result."""
+
+    name: str
+    condition: str
+
+
+def parse_dependency(text: str, names: Collection[str], field: str) -> Dependency:
+    """Parse one of `names`, optionally followed by `:CONDITION`. Raises InvalidInput for an unknown condition; the
+    caller checks that the name exists."""
+    if text in names:  # earlier releases allowed colons in names
+        return Dependency(text, FINISHED)
+    name, colon, condition = text.rpartition(":")
+    if not colon:
+        return Dependency(text, FINISHED)
+    if condition not in CONDITIONS:
+        raise InvalidInput(f"{field}: {text!r}: {condition!r} is not one of {', '.join(CONDITIONS)}")
+    return Dependency(name, condition)
+
+
+def verdict(dependencies: Collection[Dependency], results: Mapping[str, str]) -> str:
+    """Evaluate the dependencies of a group that has not started: empty while it must wait, FINISHED if it may run,
+    FAILED or SKIPPED if it never will. `same-index` dependencies are evaluated per instance, not here."""
+    found = {_met(dependency, results[dependency.name]) for dependency in dependencies}
+    return next((one for one in ("", FAILED, SKIPPED) if one in found), FINISHED)
+
+
+def _met(dependency: Dependency, result: str) -> str:
+    if dependency.condition == SAME_INDEX:
+        return SKIPPED if result == SKIPPED else FINISHED
+    if not result:
+        return ""
+    if dependency.condition == ENDED:
+        return FINISHED
+    if dependency.condition == FAILED:
+        return FINISHED if result == FAILED else SKIPPED
+    return result

@@ -1,0 +1,438 @@
+"""Specs of batches and services, as read from TOML or JSON.
+
+A spec is fully validated before anything is sent: an unknown field, a cycle or a bad size raises one InvalidInput that
+names the field, the value and the fix. Specs are plain data; a scheduler stores its initial spec as JSON.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Any, ClassVar, Literal, TypeVar
+
+import msgspec
+
+from ....actors.constraints import is_one_per_agent
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import id_error
+from ....protocol.messages.bounds import MAX_GANG_TASKS
+from ....protocol.messages.values import Command, VolumeMount
+from ....protocol.priorities import priority_error
+from ....protocol.resources.bundle import Resources
+from ....protocol.resources.text import shown
+from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
+from ....protocol.validation.mounts import mounts_error
+from ....protocol.validation.rules import command_error
+from ..batch.output_names import OF_EACH_GROUP, is_shared, pattern_error
+from .check_table import CheckTable, HealthCheckTable
+from .checks import (
+    MAX_INSTANCES,
+    check_instances,
+    check_name,
+    check_plain,
+    check_role,
+    check_text,
+    nearest,
+)
+from .container_table import ContainerTable
+from .dependencies import SAME_INDEX, Dependency, parse_dependency
+from .indexes import parse_indexes
+from .sidecars import GroupShape
+from .task_shape import Amount, duration_ms
+from .volume_table import VolumeTable
+
+ITEM = "MESOS_ACTOR_ITEM"
+"""The environment variable that holds an instance's item of `each`."""
+SHUTDOWN_DELAY_MS = 3_000
+"""The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
+MAX_GROUPS = 1_000
+"""The most task groups a batch may have."""
+
+
+class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """One group of a batch: `instances` copies, distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
+
+    name: str
+    instances: int = 1
+    each: tuple[str, ...] = ()
+    """Run one instance per item. The item is set as MESOS_ACTOR_ITEM, and replaces {} in `command` or is appended as
+    the last argument."""
+    indexes: tuple[int | str, ...] | None = None
+    """Run only these: `[3, 17, "20-29"]`. The others count as done."""
+    after: tuple[str, ...] = ()
+    """Groups that must have finished first. `NAME:failed` waits for a failure instead, `NAME:ended` for any end, and
+    with `NAME:same-index` instance N waits for instance N of that group alone."""
+    retries: int = 0
+    """How often one instance may be run again after a failure. Losing an agent does not count: see
+    `max_agent_losses`."""
+    max_running: int = 0
+    """Limit on instances that run at once; 0: no limit."""
+    max_failures: int = 0
+    """How many instances may fail, each after its retries, before the rest of the batch is aborted. A batch that
+    continues after failures still ends as failed."""
+    time_limit: Amount = 0
+    """An instance that runs longer fails; 0: no limit."""
+    stdout: str = ""
+    """The file for standard output, on the submitting host: `out/%a.txt`, where %a is the index. See output_names.py
+    for more placeholders. By default the output stays on the agent."""
+    stderr: str = ""
+    """Like `stdout`, for standard error."""
+    revocable: bool | Literal["cpus"] = False
+    """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when they need them.
+    `"cpus"`: its mem is regular, as it must be among several teams."""
+    gang: bool = False
+    """All instances start together or not at all. If one does not finish, the others are killed, and those that have
+    not finished run again together."""
+    start_timeout: Amount = "5m"
+    """A gang whose instances are not all running this long after their launch is killed, and placed again."""
+
+    def check(self, where: str) -> None:
+        # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.
+        GroupShape.check(self, where)
+        check_name(self.name, where)
+        check_instances(self.instances, where)
+        self.chosen(where)
+        self._check_each(where)
+        if not 0 <= self.retries <= 1_000:
+            raise InvalidInput(f"{where}.retries: {self.retries} is not from 0 to 1000")
+        for field in ("max_running", "max_failures"):
+            if not 0 <= (value := getattr(self, field)) <= MAX_INSTANCES:
+                raise InvalidInput(f"{where}.{field}: {value} is not from 0 to {MAX_INSTANCES}")
+        duration_ms(self.time_limit, f"{where}.time_limit")
+        for field in ("stdout", "stderr"):
+            check_text(pattern := getattr(self, field), f"{where}.{field}")
+            if pattern and (problem := pattern_error(pattern, self.instances)):
+                raise InvalidInput(f"{where}.{field}: {problem}")
+        if self.revocable and self.sidecar:
+            raise InvalidInput(f"{where}.revocable: a task with sidecars cannot be revocable; leave out one of them")
+        if self.gang:
+            self._check_gang(where)
+        elif self.start_timeout != TaskSpec(name="").start_timeout:
+            raise InvalidInput(f"{where}.start_timeout: applies to a gang only; set gang = true, or leave it out")
+
+    def _check_gang(self, where: str) -> None:
+        if not duration_ms(self.start_timeout, f"{where}.start_timeout"):
+            raise InvalidInput(f"{where}.start_timeout: 0 is too short; write a time such as 5m")
+        if (tasks := self.instances * (1 + len(self.sidecar))) > MAX_GANG_TASKS:
+            raise InvalidInput(f"{where}.instances: a gang has at most {MAX_GANG_TASKS} tasks, this one {tasks}")
+        if self.max_running or self.max_failures or any(text.endswith(f":{SAME_INDEX}") for text in self.after):
+            raise InvalidInput(
+                f"{where}.gang: a gang runs as a whole; leave out max_running, max_failures, {SAME_INDEX}"
+            )
+        for constraint in self.parsed_constraints(where):
+            if constraint.is_relation and not is_one_per_agent(constraint):
+                raise InvalidInput(
+                    f"{where}.constraints: a gang cannot have {constraint}; its only relation is hostname:UNIQUE"
+                )
+
+    def _check_each(self, where: str) -> None:
+        if self.each and len(self.each) != self.instances:
+            raise InvalidInput(
+                f"{where}.instances: {self.instances} is not the number of items in `each`, {len(self.each)}; "
+                "leave it out"
+            )
+        for item in self.each:
+            check_text(item, f"{where}.each")
+        longest = max(range(len(self.each)), key=lambda index: len(self.each[index]), default=None)
+        if longest is not None and (problem := command_error(self.with_item(self.to_command(), longest), "a task")):
+            raise InvalidInput(f"{where}.each: {problem}")
+
+    def with_item(self, command: Command, index: int) -> Command:
+        """The command of the instance of this index."""
+        if not self.each:
+            return command
+        item, argv = self.each[index], command.argv
+        if self.command:  # never in a shell line, where the item could be split into several words
+            has_place = any("{}" in word for word in argv)
+            argv = tuple(word.replace("{}", item) for word in argv) if has_place else (*argv, item)
+        return msgspec.structs.replace(command, argv=argv, env={**command.env, ITEM: item})
+
+    def which(self, index: int) -> str:
+        """` ('ITEM')`, truncated, to identify an instance in messages; empty without `each`."""
+        return f" ({shown(self.each[index])})" if self.each else ""
+
+    def chosen(self, where: str = "task") -> Collection[int]:
+        """The indexes that are to run. Raises InvalidInput."""
+        if self.indexes is None:
+            return range(self.instances)
+        return parse_indexes(self.indexes, self.instances, f"{where}.indexes")
+
+
+class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A batch: groups of tasks with an order among them."""
+
+    name: str
+    task: tuple[TaskSpec, ...]
+    role: str = "*"
+    priority: int = 0
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team (docs/quotas.md)."""
+    after: tuple[str, ...] = ()
+    """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
+    failover_timeout: Amount = "1h"
+    """How long running tasks wait for a scheduler that died."""
+
+    def check(self) -> None:
+        """Raise InvalidInput for the first invalid field."""
+        check_name(self.name, "batch")
+        check_role(self.role)
+        _check_priority(self.priority)
+        duration_ms(self.failover_timeout, "failover_timeout")
+        self.others()
+        if not 1 <= len(self.task) <= MAX_GROUPS:
+            raise InvalidInput(f"task: a batch has from 1 to {MAX_GROUPS} groups of tasks, this one {len(self.task)}")
+        names = [group.name for group in self.task]
+        sizes = {group.name: group.instances for group in self.task}
+        dependencies = self.dependencies()
+        for number, group in enumerate(self.task):
+            where = f"task[{number}] ({group.name})"
+            group.check(where)
+            if names.count(group.name) > 1:
+                raise InvalidInput(f"{where}.name: used twice; give each group its own")
+            for other, condition in dependencies[group.name]:
+                if other not in sizes:
+                    raise InvalidInput(f"{where}.after: there is no group {other!r}{nearest(other, names)}")
+                if condition == SAME_INDEX and sizes[other] != group.instances:
+                    raise InvalidInput(
+                        f"{where}.after: {other} has {sizes[other]} instances and {group.name} {group.instances}; "
+                        f"with {SAME_INDEX} give both the same number"
+                    )
+        if (instances := sum(sizes.values())) > MAX_INSTANCES:
+            raise InvalidInput(f"task: a batch has at most {MAX_INSTANCES} instances, this one {instances}; split it")
+        self.order()
+
+    def check_names(self) -> None:
+        """Raise InvalidInput for a group name that would need quotes in a shell, or an output file that two groups
+        share. Only for new batches: a running batch keeps its names."""
+        writers: dict[str, str] = {}
+        for number, group in enumerate(self.task):
+            check_plain(group.name, f"task[{number}]")
+            for field, pattern in (("stdout", group.stdout), ("stderr", group.stderr)):
+                if not pattern or group.indexes is not None or not is_shared(pattern, OF_EACH_GROUP):
+                    continue  # groups with `indexes` may divide one range of files
+                if (other := writers.setdefault(pattern, group.name)) != group.name:
+                    raise InvalidInput(
+                        f"task[{number}] ({group.name}).{field}: {pattern!r} is also the file of {other}; put %x, the "
+                        "group's name, into it"
+                    )
+
+    @property
+    def saves_output(self) -> bool:
+        """Whether a group names an output file on the submitting host."""
+        return any(group.stdout or group.stderr for group in self.task)
+
+    def others(self) -> tuple[Dependency, ...]:
+        """The batches that must have ended first, by their frameworks' ids. Raises InvalidInput."""
+        found = tuple(parse_dependency(text, (), "after") for text in self.after)
+        for name, condition in found:
+            if condition == SAME_INDEX:
+                raise InvalidInput(f"after: {SAME_INDEX} is for groups of one batch; wait for {name} as a whole")
+            if problem := id_error(name):
+                raise InvalidInput(f"after: {problem}; write what submit has printed")
+        return found
+
+    def dependencies(self) -> dict[str, tuple[Dependency, ...]]:
+        """The dependencies of each group. Raises InvalidInput."""
+        names = {one.name for one in self.task}
+        return {
+            group.name: tuple(parse_dependency(text, names, f"task ({group.name}).after") for text in group.after)
+            for group in self.task
+        }
+
+    def order(self) -> list[str]:
+        """The group names in dependency order. Raises InvalidInput for a cycle."""
+        waits = {name: {one.name for one in others} for name, others in self.dependencies().items()}
+        ordered: list[str] = []
+        while waits:
+            free = [name for name, others in waits.items() if not others]
+            if not free:
+                raise InvalidInput(f"task.after: these groups wait for one another: {', '.join(sorted(waits))}")
+            for name in free:
+                del waits[name]
+            for others in waits.values():
+                others.difference_update(free)
+            ordered += free
+        return ordered
+
+
+START_FIRST, STOP_FIRST = "start-first", "stop-first"
+
+
+class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """How a changed service replaces its copies. (Marathon: upgradeStrategy; the values of `order` are Docker's)"""
+
+    parallel: int = 1
+    """How many copies are replaced at a time."""
+    order: str = START_FIRST
+    """`start-first`: a copy is killed once its replacement is healthy, which needs resources for `parallel` extra
+    copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
+    no spare resources, or if two copies cannot run side by side."""
+    healthy_after: Amount = "2s"
+    """A copy is healthy once it has been ready (running, with passing checks) for this long."""
+    start_within: Amount = "5m"
+    """The update stops if a replacement is not ready this long after its launch; with `stop-first`, this long after
+    the kill request for the old copy."""
+    max_failures: int = 3
+    """The update stops when this many consecutive replacements have ended before they were healthy."""
+
+    def check(self, where: str) -> None:
+        """Raise InvalidInput for the first invalid field."""
+        if not 1 <= self.parallel <= MAX_INSTANCES:
+            raise InvalidInput(f"{where}.parallel: {self.parallel} is not from 1 to {MAX_INSTANCES}")
+        if self.order not in (START_FIRST, STOP_FIRST):
+            raise InvalidInput(f"{where}.order: {shown(self.order)} is not one of {START_FIRST}, {STOP_FIRST}")
+        if not 1 <= self.max_failures <= 1_000:
+            raise InvalidInput(f"{where}.max_failures: {self.max_failures} is not from 1 to 1000")
+        for field in ("healthy_after", "start_within"):
+            duration_ms(getattr(self, field), f"{where}.{field}")
+
+
+class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """N copies of one task, kept running."""
+
+    of_the_service: ClassVar = (
+        *(
+            "instances",
+            "backoff",
+            "backoff_max",
+            "min_instances",
+            "update",
+            "failover_timeout",
+            "max_agent_losses",
+            "labels",
+            "placement",
+        ),
+    )
+    """The service-level fields: changing them replaces no copy."""
+
+    name: str
+    instances: int = 1
+    role: str = "*"
+    priority: int = 0
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team (docs/quotas.md)."""
+    backoff: Amount = "1s"
+    """The delay before a failed copy is restarted; doubles up to `backoff_max`, and resets after success."""
+    backoff_max: Amount = "1m"
+    update: UpdateSpec = UpdateSpec()
+    failover_timeout: Amount = "7d"
+    """How long the copies keep running without the scheduler. A change takes effect at the scheduler's next start."""
+    labels: dict[str, str] = {}
+    """Arbitrary metadata, shown by `service list --json`."""
+    shutdown_delay: Amount | None = None
+    """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
+    min_instances: int | None = None
+    """The healthy copies that a drain must leave. By default all; with `stop-first`, all but `update.parallel`."""
+    volume: VolumeTable | None = None
+    """A persistent volume for each copy, which then always runs on the same agent: `{name = "data", size = "1GiB"}`.
+    The default of `role` is then the service's name, and that of `update.order` is `stop-first`."""
+
+    def mounts(self, index: int) -> tuple[VolumeMount, ...]:
+        """Where copy `index` sees its volume."""
+        volume = self.volume
+        return (
+            ()
+            if volume is None
+            else (VolumeMount(self.role, volume.id_of(self.name, index), volume.path or volume.name),)
+        )
+
+    @property
+    def minimum(self) -> int:
+        """The value of `min_instances` in effect; at most `instances`."""
+        if self.min_instances is not None:
+            return min(self.min_instances, self.instances)
+        return max(0, self.instances - (self.update.parallel if self.update.order == STOP_FIRST else 0))
+
+    def shutdown_delay_ms(self, where: str) -> int:
+        """The shutdown delay, or its default. Raises InvalidInput."""
+        if self.shutdown_delay is None:
+            return SHUTDOWN_DELAY_MS if self.ports or self.fixed_ports() else 0
+        delay_ms = duration_ms(self.shutdown_delay, f"{where}.shutdown_delay")
+        if delay_ms > MAX_SHUTDOWN_DELAY_MS:
+            raise InvalidInput(
+                f"{where}.shutdown_delay: {shown(self.shutdown_delay)} is longer than "
+                f"{MAX_SHUTDOWN_DELAY_MS // 1_000} s; use kill_grace for requests that take long"
+            )
+        return delay_ms
+
+    def check(self, where: str = "service") -> None:
+        GroupShape.check(self, where)
+        check_name(self.name, where)
+        check_instances(self.instances, where, least=0)
+        check_role(self.role)
+        _check_priority(self.priority)
+        for field in ("backoff", "backoff_max", "failover_timeout"):
+            duration_ms(getattr(self, field), f"{where}.{field}")
+        self.shutdown_delay_ms(where)
+        self.update.check(f"{where}.update")
+        if not 0 <= (self.min_instances or 0) <= MAX_INSTANCES:
+            raise InvalidInput(f"{where}.min_instances: {self.min_instances} is not from 0 to {MAX_INSTANCES}")
+        if self.volume is not None:
+            self.volume.check(self.name, self.instances)
+            if problem := mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources()):
+                raise InvalidInput(f"{where}.volume: {problem}")
+            if self.role == "*" or self.update.order != STOP_FIRST:
+                raise InvalidInput(f"{where}.volume needs a role other than '*', and update.order = '{STOP_FIRST}'")
+
+    def check_names(self) -> None:
+        """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service
+        keeps its name."""
+        check_plain(self.name, "service")
+
+
+def _check_priority(priority: int) -> None:
+    if problem := priority_error(priority):
+        raise InvalidInput(problem)
+
+
+def batch_spec(data: Any) -> BatchSpec:
+    """Build and validate a batch spec from parsed TOML or JSON. Raises InvalidInput."""
+    spec = convert(data, BatchSpec)
+    counted = (
+        msgspec.structs.replace(group, instances=len(group.each)) if group.each and group.instances == 1 else group
+        for group in spec.task
+    )
+    spec = msgspec.structs.replace(spec, task=tuple(counted))
+    spec.check()
+    return spec
+
+
+def service_spec(data: Any) -> ServiceSpec:
+    """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
+    spec = convert(data, ServiceSpec)
+    if spec.volume is not None:
+        update = msgspec.structs.replace(spec.update, order=data.get("update", {}).get("order", STOP_FIRST))
+        spec = msgspec.structs.replace(spec, role=data.get("role", spec.name), update=update)
+    spec.check()
+    return spec
+
+
+T = TypeVar("T", bound=msgspec.Struct)
+_TABLES = {
+    "container": ContainerTable,
+    "update": UpdateSpec,
+    "volume": VolumeTable,
+    "health_check": HealthCheckTable,
+    "readiness_check": CheckTable,
+}
+
+
+def convert(data: Any, kind: type[T]) -> T:
+    """Convert parsed TOML or JSON to `kind`. Raises InvalidInput, with a suggestion for an unknown field."""
+    try:
+        return msgspec.convert(data, kind)
+    except msgspec.ValidationError as error:
+        text = str(error)
+        unknown = re.search(r"unknown field `([^`]*)`", text)
+        tables = [table for key, table in _TABLES.items() if f".{key}`" in text]
+        kinds = tables or (BatchSpec, ServiceSpec, TaskSpec)
+        names = [name for one in (*kinds, kind) for name in one.__struct_fields__]
+        hint = _of_the_other_kind(unknown[1], kind) or nearest(unknown[1], names) if unknown else ""
+        raise InvalidInput(f"{text}{hint}") from None
+
+
+def _of_the_other_kind(word: str, kind: type[Any]) -> str:
+    if word == "schedule":
+        return "; it belongs at the top of a file for: mesos-actor cron apply"
+    for other, command in ((BatchSpec, "submit"), (ServiceSpec, "service apply")):
+        if kind in (BatchSpec, ServiceSpec) and other is not kind and word in other.__struct_fields__:
+            return f"; a file with it is for: mesos-actor {command}"
+    return ""

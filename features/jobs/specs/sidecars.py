@@ -1,0 +1,136 @@
+"""Sidecars in specs: further commands that form a task group with each instance of a batch or copy of a service.
+
+A scheduler places the group as one task, and tracks only the main task. The agent ends the sidecars after that task,
+and fails that task if a sidecar fails.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from msgspec.structs import asdict, replace
+
+from ....actors.constraints import KEEPS_LIMITS, Constraint
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import SIDECAR_NAME, TaskId
+from ....protocol.messages.values import Command, Launch, Task
+from ....protocol.resources.bundle import Resources
+from ....protocol.resources.text import shown
+from ....protocol.validation.task_group import sharing_error
+from .durations import Amount, duration_ms
+from .task_shape import Shape
+
+MAX_SIDECARS = 10
+MAX_GROUPS_PER_VERSION = 300
+"""Copies with sidecars of one version in one Accept, which has at most 1,000 operations."""
+_INHERITED = re.compile(r"PORT\d+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
+_OF_THE_MAIN_TASK = ("ports", "constraints", "placement", "max_agent_losses", "readiness_check")
+
+
+class SidecarSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """One sidecar. It sees the main task's ports, index and item in its environment."""
+
+    name: str
+    cpus: Amount = 0.1
+
+    def task(self, main: Task, resources: Resources) -> Task:
+        """Return the sidecar of the task `main`."""
+        assert main.command is not None
+        inherited = {name: value for name, value in main.command.env.items() if _INHERITED(name)}
+        command = replace(self.to_command(), env=self.env | inherited)
+        return Task(
+            TaskId(f"{main.task_id}:{self.name}"),
+            resources,
+            command,
+            name=self.name,
+            kill_grace_ms=duration_ms(self.kill_grace, "kill_grace"),
+            limits=self.task_limits("sidecar"),
+            group=main.task_id,
+            sidecar=True,
+            **self.checks("sidecar", _with_ports_of(main.command, command)),
+        )
+
+
+def _with_ports_of(main: Command, own: Command) -> Command:
+    if main.container is None or own.container is None:
+        return own
+    return replace(own, container=replace(own.container, ports=main.container.ports))
+
+
+class TaskWithSidecars(Task, frozen=True):
+    """A main task together with its sidecars. Never sent: `launches` separates them."""
+
+    sidecars: tuple[Task, ...] = ()
+
+
+class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A task that may have sidecars."""
+
+    sidecar: tuple[SidecarSpec, ...] = ()
+
+    def total_resources(self, where: str) -> Resources:
+        """Return the resources of the task and its sidecars, without ports. Raises InvalidInput."""
+        return sum((one.resources(where) for one in self.sidecar), self.resources(where))
+
+    def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:
+        own = Shape.parsed_constraints(self, where)
+        return (*own, KEEPS_LIMITS) if KEEPS_LIMITS not in own and any(one.limits for one in self.sidecar) else own
+
+    def with_sidecars(self, task: Task) -> Task:
+        """Return `task` with its sidecars, which take their resources from those of `task`."""
+        if not self.sidecar:
+            return task
+        rest, sidecars = task.resources, []
+        for one in self.sidecar:
+            taken = rest.take(one.resources("sidecar"))
+            assert taken is not None
+            sidecars.append(one.task(task, taken))
+            rest -= taken
+        main = replace(task, resources=rest, group=task.task_id)
+        return TaskWithSidecars(**asdict(main), sidecars=tuple(sidecars))
+
+    def sample_sidecars(self) -> tuple[Task, ...]:
+        """Return the sidecars of a task with sample ports, for comparisons and size estimates."""
+        main = Task(TaskId(""), Resources(), self.sample_command())
+        return tuple(one.task(main, one.resources("sidecar")) for one in self.sidecar)
+
+    def check(self, where: str) -> None:
+        Shape.check(self, where)
+        if not self.sidecar:
+            if self.group_volumes:
+                raise InvalidInput(f"{where}.group_volumes: the task has no sidecar to share with; leave them out")
+            return
+        if len(self.sidecar) > MAX_SIDECARS:
+            raise InvalidInput(f"{where}.sidecar: {len(self.sidecar)} sidecars; give at most {MAX_SIDECARS}")
+        for number, one in enumerate(self.sidecar):
+            self._check_sidecar(one, f"{where}.sidecar[{number}]")
+        if problem := sharing_error([one.to_command() for one in (self, *self.sidecar)]):
+            raise InvalidInput(f"{where}.sidecar: {problem}")
+
+    def _check_sidecar(self, one: SidecarSpec, where: str) -> None:
+        if not re.fullmatch(SIDECAR_NAME, one.name) or sum(other.name == one.name for other in self.sidecar) > 1:
+            raise InvalidInput(
+                f"{where}.name: {shown(one.name)} must be unique, start with a letter, and have at most 64 letters, "
+                "digits, '_' and '-'"
+            )
+        for field in _OF_THE_MAIN_TASK:
+            if getattr(one, field) != getattr(Shape(), field):
+                raise InvalidInput(f"{where}.{field}: applies to the whole group; set it on the main task")
+        if one.container is not None and one.container.publish:
+            raise InvalidInput(f"{where}.container.publish: the group has one address; publish on the main task")
+        own, main = ("host" if shape.container is None else shape.container.network for shape in (one, self))
+        if own != main:
+            raise InvalidInput(f"{where}.container.network: {shown(own)} is not the main task's; set it to {main!r}")
+        replace(one, ports=self.ports).check(where)
+
+
+def launches(tasks: Sequence[Task]) -> list[Launch]:
+    """Return the operations that launch `tasks`: one for all plain tasks, and one for each task with sidecars."""
+    plain = tuple(task for task in tasks if not task.group)
+    groups = [
+        Launch((Task(**{name: getattr(task, name) for name in Task.__struct_fields__}), *task.sidecars))
+        for task in tasks
+        if isinstance(task, TaskWithSidecars)
+    ]
+    return [Launch(plain), *groups] if plain else groups

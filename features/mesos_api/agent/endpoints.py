@@ -1,0 +1,121 @@
+"""The agent's endpoints that predate the v1 API: `/state`, `/containers` and `/monitor/statistics`."""
+
+from __future__ import annotations
+
+from ....actors.actor import SECOND_US, Context
+from ....protocol.ids import node_of
+from ....protocol.messages.http import HttpRequest
+from ....protocol.resources.bundle import total
+from ....protocol.resources.operations import redacted
+from ...gateway.pieces import Pieces, encode, json_list, json_object
+from ...gateway.routes import query_of
+from ...gateway.sliced_reads import SlicedReads
+from ..conversion.domains import domain_field
+from ..conversion.terms import AGENT_CAPABILITIES, is_multi_role
+from ..conversion.translation import Json
+from ..master.endpoint_json import attributes_json, by_role, full, resources_json, task_json
+from ..master.process_endpoints import VERSION, answer_json, answer_large_json
+from .measurements import Measurements, container_status
+from .view import AgentView, ExecutorView, FrameworkView
+
+
+class AgentEndpoints:
+    """Answers with Mesos' fields in Mesos' order."""
+
+    def __init__(self, view: AgentView, measurements: Measurements, sliced: SlicedReads) -> None:
+        self._sliced = sliced
+        self._view = view
+        self._measurements = measurements
+
+    def state(self, ctx: Context, request: HttpRequest) -> None:
+        """Answer `/state`. Raises CallError."""
+        answer_large_json(ctx, request, self._sliced, self._state)
+
+    def _state(self, request: HttpRequest) -> Pieces:
+        view, settings = self._view, self._view.settings
+        frameworks = view.frameworks(request.principal)
+        allocated = total([one.resources for one in view.running()])
+        seen = redacted(view.resources.total, lambda role: view.workload.access.may_see_role(request.principal, role))
+        reserved, unreserved = by_role(seen), seen.unreserved()
+        found = VERSION | {
+            "start_time": view.started_us / SECOND_US,
+            "id": view.agent_id,
+            "pid": f"slave(1)@{settings.http_endpoint}",
+            "hostname": settings.hostname,
+            "capabilities": AGENT_CAPABILITIES,
+            "resources": resources_json((settings.resources,)),
+            "reserved_resources": {role: resources_json((some,)) for role, some in reserved.items()},
+            "unreserved_resources": resources_json((unreserved,)),
+            "reserved_resources_full": {role: full(some) for role, some in reserved.items()},
+            "unreserved_resources_full": full(unreserved),
+            "reserved_resources_allocated": {
+                role: resources_json((some,)) for role, some in by_role(allocated).items()
+            },
+            "unreserved_resources_allocated": resources_json(([one for one in allocated if one.role == "*"],)),
+            "resource_providers": [],
+            "attributes": attributes_json(settings.attributes),
+            **domain_field(settings.attributes),
+        }
+        if view.registration.connected:
+            found["master_hostname"] = node_of(view.registration.master).removeprefix("tcp://").rpartition(":")[0]
+        found["flags"] = view.flags(request)
+        found["frameworks"] = json_list(self._framework(one) for one in frameworks if one.is_active)
+        found["completed_frameworks"] = json_list(self._framework(one) for one in frameworks if not one.is_active)
+        return json_object(found)
+
+    def _framework(self, framework: FrameworkView) -> Pieces:
+        info = framework.info
+        found = {
+            "id": framework.framework_id,
+            "name": info.name,
+            "user": info.user,
+            "failover_timeout": info.failover_timeout_ms / 1_000,
+            "checkpoint": True,
+            "hostname": info.hostname,
+            **({"roles": info.roles} if is_multi_role(info) else {"role": next(iter(info.roles), "*")}),
+            "executors": json_list(self._executor(one) for one in framework.executors if one.is_running),
+            "completed_executors": json_list(self._executor(one) for one in framework.executors if not one.is_running),
+        }
+        return json_object(found)
+
+    def _executor(self, executor: ExecutorView) -> Pieces:
+        def tasks(*lists: str) -> Pieces:
+            return json_list(
+                encode(task_json(row, self._view.address)) for name in lists for row in executor.tasks[name]
+            )
+
+        found = {
+            "id": executor.executor_id,
+            "name": executor.name,
+            "source": executor.source,
+            "container": executor.container_id,
+            "directory": self._view.directory(executor),
+            "resources": resources_json((executor.resources,)),
+            "role": executor.role,
+            **({"type": "CUSTOM"} if executor.is_custom else {}),
+            "tasks": tasks("launched"),
+            "queued_tasks": tasks("queued"),
+            "completed_tasks": tasks("completed", "terminated"),
+        }
+        return json_object(found)
+
+    def containers(self, ctx: Context, request: HttpRequest, with_status: bool = True) -> None:
+        """Answer `/containers`, or without `with_status` `/monitor/statistics`. Raises CallError."""
+        wanted = query_of(request).get("container_id")
+
+        def row(executor: ExecutorView, statistics: Json) -> Json:
+            found = {
+                "executor_id": executor.executor_id,
+                "executor_name": executor.name,
+                "framework_id": executor.framework_id,
+                "source": executor.source,
+                "statistics": statistics,
+            }
+            if not with_status:
+                return found
+            return {"container_id": executor.container_id, **found, "status": container_status(executor)}
+
+        def then(ctx: Context, measured: list[tuple[ExecutorView, Json]]) -> None:
+            answer_json(ctx, request, encode([row(*one) for one in measured if wanted in (None, one[0].container_id)]))
+
+        self._measurements.containers(ctx, request.principal, then)

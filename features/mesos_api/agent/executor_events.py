@@ -1,0 +1,165 @@
+"""Translation between the agent's executor messages and Mesos' v1 executor API (mesos/v1/executor/executor.proto)."""
+
+from __future__ import annotations
+
+from ....actors.actor import SECOND_US
+from ....actors.agent_parts.executor_status import MAX_TIMESTAMP_US
+from ....actors.agent_parts.workload import Executor
+from ....protocol.errors import InternalError
+from ....protocol.ids import TaskId, UpdateId, id_error
+from ....protocol.messages.base import Message
+from ....protocol.messages.executors import (
+    ExecutorAcknowledged,
+    ExecutorRegistered,
+    KillExecutorTask,
+    LaunchTasks,
+    ReconcileExecutor,
+    ShutdownYourself,
+)
+from ....protocol.messages.scheduler import ToExecutor
+from ....protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Status, Task, Uri
+from ....protocol.task_state import Reason, Source, TaskState
+from ...gateway.errors import CallError
+from ..conversion.check_translation import CHECK_REASONS, check_json, check_status_of
+from ..conversion.container_translation import container_json
+from ..conversion.discovery import discovery_json
+from ..conversion.translation import MILLISECOND_NS, Json, labels_json
+from ..encoding.schema import INTEGERS
+from ..master.operator_messages import framework_info, plain
+
+CHANGED_CHECKS = {f"REASON_{reason}": purpose for purpose, reason in CHECK_REASONS.items()}
+UUID_BYTES = 16
+REPORTED_AS_FAILED = ("LOST", "DROPPED", "GONE", "GONE_BY_OPERATOR")
+"""Terminal states that Mesos accepts from executors, but that only masters and agents may report here."""
+
+
+def executor_info(executor: Executor) -> Json:
+    """Return the mesos.v1.ExecutorInfo, including the environment and data that only the executor may see."""
+    info = executor.info
+    found: Json = {
+        "type": "CUSTOM",
+        "executor_id": {"value": info.executor_id},
+        "framework_id": {"value": executor.framework_id},
+        "command": _command_info(info.command),
+        "resources": plain(info.resources, executor.role),
+    }
+    if info.labels:
+        found["labels"] = labels_json(info.labels)
+    if info.command.container is not None:
+        found["container"] = container_json(info.command.container)
+    return found | {name: value for name in ("data", "name", "source") if (value := getattr(info, name))}
+
+
+def _uri(uri: Uri) -> Json:
+    found: Json = {"value": uri.path, "executable": uri.executable, "extract": uri.extract or uri.auto_extract}
+    return found | {name: value for name in ("cache", "output_file") if (value := getattr(uri, name))}
+
+
+def _command_info(command: Command) -> Json:
+    found: Json = {"shell": command.shell}
+    if command.argv:
+        found["value"] = command.argv[0]
+    if not command.shell:
+        found["arguments"] = list(command.argv)
+    if command.env:
+        found["environment"] = {"variables": [{"name": name, "value": value} for name, value in command.env.items()]}
+    if command.uris:
+        found["uris"] = list(map(_uri, command.uris))
+    if command.user:
+        found["user"] = command.user
+    return found
+
+
+def _kill_policy(grace_ms: int) -> Json:
+    return {"grace_period": {"nanoseconds": min(max(0, grace_ms) * MILLISECOND_NS, INTEGERS["int64"][1])}}
+
+
+def _task_info(task: Task, executor: Executor, described: Json, agent_id: Json) -> Json:
+    found: Json = {
+        "name": task.name,
+        "task_id": {"value": task.task_id},
+        "agent_id": agent_id,
+        "resources": plain(task.resources, executor.role),
+        "executor": described,
+    }
+    if task.kill_grace_ms != DEFAULT_KILL_GRACE_MS:
+        found["kill_policy"] = _kill_policy(task.kill_grace_ms)
+    if task.data:
+        found["data"] = task.data
+    if task.discovery is not None:
+        found["discovery"] = discovery_json(task.discovery)
+    if task.labels:
+        found["labels"] = labels_json(task.labels)
+    return found | {purpose: check_json(check, purpose) for purpose, check in task.checks().items()}
+
+
+def events_of(message: Message, executor: Executor, agent_info: Json) -> list[Json]:
+    """Return the executor.Event messages that stand for a message of the agent to `executor`."""
+    match message:
+        case ExecutorRegistered():
+            subscribed = {
+                "executor_info": executor_info(executor),
+                "framework_info": framework_info(executor.framework_id, message.framework),
+                "agent_info": agent_info,
+                "container_id": {"value": executor.container_id},
+            }
+            return [{"type": "SUBSCRIBED", "subscribed": subscribed}]
+        case LaunchTasks():
+            described = executor_info(executor)  # once, because it can be large
+            tasks = (_task_info(task, executor, described, agent_info["id"]) for task in message.tasks)
+            return [{"type": "LAUNCH", "launch": {"task": task}} for task in tasks]
+        case KillExecutorTask():
+            kill: Json = {"task_id": {"value": message.task_id}}
+            run = executor.runs.get(message.task_id)
+            if run is not None and message.grace_ms != run.task.kill_grace_ms:
+                kill["kill_policy"] = _kill_policy(message.grace_ms)
+            return [{"type": "KILL", "kill": kill}]
+        case ExecutorAcknowledged():
+            acknowledged = {"task_id": {"value": message.task_id}, "uuid": bytes.fromhex(message.update_id)}
+            return [{"type": "ACKNOWLEDGED", "acknowledged": acknowledged}]
+        case ToExecutor():
+            return [{"type": "MESSAGE", "message": {"data": message.data}}]
+        case ShutdownYourself():
+            return [{"type": "SHUTDOWN"}]
+        case ReconcileExecutor():
+            return []  # an open stream loses nothing, so there is nothing to reconcile
+        case _:
+            raise InternalError(f"{type(message).__name__} has no event in the executor API")
+
+
+def status_of(status: Json, executor: Executor) -> Status:
+    """Convert a mesos.v1.TaskStatus of `executor`. Raises CallError with Mesos' text if the status is invalid."""
+    if problem := _status_error(status, executor):
+        raise CallError(400, f"Failed to validate Executor::Call: {problem}")
+    state = status["state"].removeprefix("TASK_")
+    timestamp_s = status.get("timestamp", 0.0)
+    return Status(
+        TaskId(status["task_id"]["value"]),
+        TaskState.FAILED if state in REPORTED_AS_FAILED else TaskState[state],
+        Source.EXECUTOR,
+        Reason.__members__.get(status.get("reason", "").removeprefix("REASON_"), Reason.NONE),
+        status.get("message", ""),
+        timestamp_us=round(timestamp_s * SECOND_US) if 0 < timestamp_s * SECOND_US < MAX_TIMESTAMP_US else 0,
+        update_id=UpdateId(status["uuid"].hex()),
+        data=status.get("data", b""),
+        healthy=status.get("healthy"),
+        check_status=check_status_of(status.get("check_status", {})),
+        changed_check=CHANGED_CHECKS.get(status.get("reason", ""), ""),
+        labels=tuple((one["key"], one.get("value", "")) for one in status.get("labels", {}).get("labels", ())),
+    )
+
+
+def _status_error(status: Json, executor: Executor) -> str:
+    executor_id = executor.info.executor_id
+    sender = f"executor {executor_id} of framework {executor.framework_id}"
+    if "uuid" not in status:
+        return "Expecting 'uuid' to be present"
+    if len(status["uuid"]) != UUID_BYTES:
+        return "Not a valid UUID"
+    if (named := status.get("executor_id", {}).get("value", executor_id)) != executor_id:
+        return f"ExecutorID in Call: {executor_id} does not match ExecutorID in TaskStatus: {named}"
+    if status.get("source") != "SOURCE_EXECUTOR":
+        return f"Received Call from {sender} with invalid source, expecting 'SOURCE_EXECUTOR'"
+    if status["state"] == "TASK_STAGING":
+        return f"Received TASK_STAGING from {sender} which is not allowed"
+    return id_error(status["task_id"]["value"]) or ""

@@ -1,0 +1,143 @@
+"""Apache Mesos' terms for mirrored data: states, sources, reasons, capabilities and pids."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from ....protocol.ids import Principal
+from ....protocol.messages.values import AgentInfo, FrameworkInfo
+from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
+from ....protocol.ownership import may_act_for
+from ....protocol.resources.bundle import Resources
+from ....protocol.resources.entry import summed
+from ....protocol.task_state import TERMINAL, Reason, TaskState
+from ...gateway.mirroring.mirror_events import Transition
+from ...gateway.mirroring.mirrored_state import ALLOCATED, Holder, MirroredFramework
+from .translation import REASONS
+
+MESOS_VERSION = "1.11.0"
+"""The Mesos version reported to clients, which use it to decide which features exist."""
+AGENT_CAPABILITIES = (
+    "MULTI_ROLE",
+    "HIERARCHICAL_ROLE",
+    "RESERVATION_REFINEMENT",
+    "RESIZE_VOLUME",
+    "AGENT_OPERATION_FEEDBACK",
+    "AGENT_DRAINING",
+    "TASK_RESOURCE_LIMITS",
+)
+FRAMEWORK_CAPABILITIES = ("MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE", "TASK_KILLING_STATE")
+"""Capabilities reported for frameworks that use this cluster's own protocol."""
+COUNTED_OUT = ("unreachable", "gone")
+RECOVERING = "recovering"
+NAMES = {str(reason): name for reason, name in REASONS.items()}
+OF_MASTER = frozenset(
+    {
+        Reason.AGENT_DISCONNECTED,
+        Reason.AGENT_REMOVED,
+        Reason.AGENT_REMOVED_BY_OPERATOR,
+        Reason.AGENT_REREGISTERED,
+        Reason.FRAMEWORK_REMOVED,
+        Reason.INVALID_OFFERS,
+        Reason.RECONCILIATION,
+        Reason.TASK_INVALID,
+        Reason.TASK_UNAUTHORIZED,
+    }
+)
+"""Reasons that only masters give."""
+OF_EXECUTOR = frozenset({Reason.NONE, Reason.COMMAND_FAILED, Reason.MAX_COMPLETION_TIME_REACHED})
+"""Reasons whose source in Mesos is the executor. The remaining reasons come from the agent."""
+
+
+def pid_of(info: AgentInfo) -> str:
+    """Return the agent's libprocess pid, `slave(1)@ip:port`, from which clients take its HTTP address."""
+    return f"slave(1)@{ip_of(info)}:{agent_port(info)}"
+
+
+def ip_of(info: AgentInfo) -> str:
+    """Return the host part of the agent's address."""
+    return info.address.removeprefix("tcp://").rpartition("/")[0].rpartition(":")[0].strip("[]")
+
+
+def agent_port(info: AgentInfo) -> int:
+    """Return the agent's HTTP port, or its ZeroMQ port if it serves no HTTP."""
+    if info.http_port:
+        return info.http_port
+    port = info.address.rpartition("/")[0].rpartition(":")[2]
+    return int(port) if port.isdigit() else 0
+
+
+def is_listed(row: AgentRow) -> bool:
+    """Return whether the agent has registered with this leader and is neither unreachable nor gone."""
+    return row.state != RECOVERING and row.state not in COUNTED_OUT
+
+
+def is_active(row: AgentRow) -> bool:
+    """Return whether the agent's resources are offered."""
+    return row.state == "active" and row.ready
+
+
+def capabilities_of(info: FrameworkInfo) -> Sequence[str]:
+    return FRAMEWORK_CAPABILITIES if info.capabilities is None else info.capabilities
+
+
+def is_multi_role(info: FrameworkInfo) -> bool:
+    """Return whether the framework is MULTI_ROLE capable."""
+    return "MULTI_ROLE" in capabilities_of(info)
+
+
+def state_of(row: TaskRow) -> str:
+    return f"TASK_{row.state}"
+
+
+def source_of(reason: str) -> str:
+    """Return the source of a status with this reason."""
+    return "SOURCE_EXECUTOR" if reason in OF_EXECUTOR else "SOURCE_MASTER" if reason in OF_MASTER else "SOURCE_AGENT"
+
+
+def reason_of(reason: str) -> str:
+    """Return Mesos' name for the reason; empty if Mesos reports none."""
+    name = NAMES.get(reason, reason)
+    return f"REASON_{name}" if name else ""
+
+
+def transitions(history: Sequence[Transition]) -> list[Transition]:
+    """Return the transitions that Mesos lists: the newest for each state, without the launch."""
+    found: list[Transition] = []
+    for one in history:
+        if one[1] == TaskState.STAGING:
+            continue
+        if found and found[-1][1] == one[1]:
+            found.pop()
+        found.append(one)
+    return found
+
+
+def used_by(holder: Holder) -> Resources:
+    """Return the total resources of the holder's tasks and executors."""
+    if ALLOCATED in holder.made:
+        return _sum(list(holder.allocated().values()))
+    used = [task.resources for task in holder.tasks.values() if task.state not in TERMINAL]
+    return _sum(used + [executor.resources for executor in holder.executors.values()])
+
+
+def offered_by(holder: Holder) -> Resources:
+    """Return the total resources of the holder's offers."""
+    return _sum([offer.resources for offer in holder.offers.values()])
+
+
+def _sum(bundles: list[Resources]) -> Resources:
+    if len(bundles) <= 1:
+        return bundles[0] if bundles else Resources()
+    # Most of a framework's thousands of tasks and offers have equal resources.
+    counted = Counter(bundles).items()
+    return Resources(summed(replace(one, scalar=one.scalar * count) for bundle, count in counted for one in bundle))
+
+
+def executors_for(framework: MirroredFramework, reader: Principal) -> list[ExecutorRow]:
+    """Return the framework's executors. Commands can hold secrets, so only the owner and operators see them."""
+    allowed = may_act_for(framework.row.info.principal, reader)
+    return [row if allowed else replace(row, command="") for row in framework.executors.values()]

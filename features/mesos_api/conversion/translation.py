@@ -1,0 +1,385 @@
+"""Conversion of offers, tasks and statuses between Apache Mesos' v1 messages (dicts) and this cluster's types.
+
+As in Mesos, a framework's capabilities decide the format of resources and which task states it sees. A task that
+depends on an unsupported field is refused, and its status gives the reason.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
+from ....protocol.messages.values import (
+    DEFAULT_KILL_GRACE_MS,
+    UNLIMITED,
+    Command,
+    ExecutorInfo,
+    FrameworkInfo,
+    Offer,
+    Status,
+    Task,
+    TaskLimits,
+    Unavailability,
+    Uri,
+)
+from ....protocol.ownership import DRAIN
+from ....protocol.resources.bundle import MILLI, Attributes, Resources
+from ....protocol.resources.details_json import is_refined
+from ....protocol.resources.entry import json_of
+from ....protocol.task_state import Reason, TaskState
+from .check_translation import CHECK_REASONS, check_of, check_status_json
+from .container_translation import in_container
+from .discovery import discovery_of
+from .secret_translation import with_secrets
+
+Json = dict[str, Any]
+
+MILLISECOND_NS = 1_000_000
+MAX_CACHED, MAX_CACHED_BYTES = 256, 2_048
+"""Limits on the entries of this module's caches, and on one cached list of resources."""
+MAX_LIMIT = 1e12
+"""A limit of this many cpus or MiB counts as infinite."""
+ORDER = {"ports": 0, "cpus": 1, "mem": 2, "disk": 3}
+"""Mesos' order of resources in an offer; other resources follow."""
+RESOURCE_FIELDS = (
+    "name",
+    "type",
+    "role",
+    "scalar",
+    "ranges",
+    "set",
+    "reservation",
+    "reservations",
+    "disk",
+    "shared",
+    "revocable",
+)
+LOST_STATES = frozenset(
+    {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}
+)
+"""States reported as TASK_LOST to frameworks that are not PARTITION_AWARE."""
+REASONS = {
+    Reason.AGENT_FULL: "CONTAINER_LAUNCH_FAILED",
+    Reason.AGENT_RESTARTED: "EXECUTOR_TERMINATED",
+    Reason.AGENT_STALE_TERM: "AGENT_DISCONNECTED",
+    Reason.COMMAND_FAILED: "",
+    Reason.EXIT_STATUS_UNKNOWN: "EXECUTOR_TERMINATED",
+    Reason.FETCH_FAILED: "CONTAINER_LAUNCH_FAILED",
+    Reason.FRAMEWORK_REMOVED: "FRAMEWORK_REMOVED",
+    Reason.NO_FREE_PROCESSORS: "CONTAINER_LAUNCH_FAILED",
+    Reason.STORAGE_FULL: "CONTAINER_LAUNCH_FAILED",
+}
+"""The closest Mesos reason for each of ours that differs; empty where Mesos reports none."""
+
+
+class Capabilities(NamedTuple):
+    """The capabilities of a framework that affect translation."""
+
+    multi_role: bool = False
+    reservation_refinement: bool = False
+    partition_aware: bool = False
+    task_killing_state: bool = False
+    region_aware: bool = False
+    shared_resources: bool = False
+
+
+def capabilities_of(info: Json) -> Capabilities:
+    """Return the capabilities in a mesos.v1.FrameworkInfo."""
+    has = {one.get("type") for one in info.get("capabilities", ())}
+    return Capabilities(
+        "MULTI_ROLE" in has,
+        "RESERVATION_REFINEMENT" in has,
+        "PARTITION_AWARE" in has,
+        "TASK_KILLING_STATE" in has,
+        "REGION_AWARE" in has,
+        "SHARED_RESOURCES" in has,
+    )
+
+
+def framework_info(info: Json, principal: str) -> FrameworkInfo:
+    """Convert a validated mesos.v1.FrameworkInfo, owned by `principal`."""
+    roles = info.get("roles", []) if capabilities_of(info).multi_role else [info.get("role", "*")]
+    return FrameworkInfo(
+        name=info.get("name", ""),
+        user=info.get("user", ""),
+        roles=tuple(Role(role) for role in roles),
+        failover_timeout_ms=round(max(0.0, info.get("failover_timeout", 0.0)) * 1_000),
+        hostname=info.get("hostname", ""),
+        webui_url=info.get("webui_url", ""),
+        labels=labels_of(info),
+        principal=Principal(principal),
+        capabilities=tuple(dict.fromkeys(one["type"] for one in info.get("capabilities", ()) if "type" in one)),
+    )
+
+
+def labels_of(message: Json) -> dict[str, str]:
+    return {one["key"]: one.get("value", "") for one in message.get("labels", {}).get("labels", ())}
+
+
+def labels_json(labels: Mapping[str, str]) -> Json:
+    return {"labels": [{"key": key, "value": value} for key, value in labels.items()]}
+
+
+# -- resources --------------------------------------------------------------------------------------------------------
+
+
+def resources_json(resources: Resources, role: str, has: Capabilities) -> list[Json]:
+    """Convert resources allocated to `role` to mesos.v1.Resource messages, without those that `has` cannot express."""
+    entries = sorted(resources, key=lambda one: (one.role != "*", ORDER.get(one.name, len(ORDER))))
+    found = []
+    for one in entries:
+        if (one.is_shared and not has.shared_resources) or (is_refined(one.details) and not has.reservation_refinement):
+            continue
+        entry = json_of(one, "new" if has.reservation_refinement else "old")
+        if has.multi_role:
+            entry["allocation_info"] = {"role": role}
+        found.append(entry)
+    return found
+
+
+def resources_of(entries: Iterable[Json]) -> Resources:
+    """Convert mesos.v1.Resource messages of either reservation format. Raises InvalidInput with Mesos' text."""
+    packed = msgspec.msgpack.encode(list(entries))  # most tasks of a framework have equal resources
+    return (_resources_in if len(packed) <= MAX_CACHED_BYTES else _resources_in.__wrapped__)(packed)
+
+
+@lru_cache(MAX_CACHED)
+def _resources_in(packed: bytes) -> Resources:
+    entries: list[Json] = msgspec.msgpack.decode(packed)
+    found = []
+    for one in entries:
+        value = one.get("scalar", {}).get("value", 1.0)
+        if value < 0 or value != value:
+            raise InvalidInput(f"Resource '{one['name']}:{value:g}' is invalid: Invalid scalar resource: value <= 0")
+        entry = {name: one[name] for name in RESOURCE_FIELDS if name in one}
+        if "scalar" in entry:
+            entry["scalar"] = {"value": round(value, 3)}  # as Mesos does; Toil asks for bytes divided by 2**20
+        if one.get("reservations"):
+            entry.pop("role", None)
+        found.append(entry)
+    return Resources.from_json(found)
+
+
+def attributes_json(attributes: Attributes) -> list[Json]:
+    found = []
+    for one in attributes:
+        if one.scalar is not None:
+            value: Json = {"type": "SCALAR", "scalar": {"value": one.scalar / MILLI}}
+        elif one.ranges:
+            value = {"type": "RANGES", "ranges": {"range": [{"begin": b, "end": e} for b, e in one.ranges]}}
+        else:
+            value = {"type": "TEXT", "text": {"value": one.text}}
+        found.append({"name": one.name, **value})
+    return found
+
+
+# -- offers -----------------------------------------------------------------------------------------------------------
+
+
+def url_json(host: str, address: str, port: int) -> Json:
+    """Return the mesos.v1.URL of an agent. The IP address is taken from its actor's `address`."""
+    ip = host_of(Address(address))
+    return {"scheme": "http", "address": {"hostname": host, "ip": ip, "port": port}, "path": "/slave(1)"}
+
+
+def unavailability_json(period: Unavailability) -> Json:
+    """A mesos.v1.Unavailability."""
+    duration = {} if period.duration_ns is None else {"duration": {"nanoseconds": period.duration_ns}}
+    return {"start": {"nanoseconds": period.start_ns}, **duration}
+
+
+def offer_json(offer: Offer, framework_id: str, has: Capabilities) -> Json:
+    """A mesos.v1.Offer."""
+    found: Json = {
+        "id": {"value": offer.offer_id},
+        "framework_id": {"value": framework_id},
+        "agent_id": {"value": offer.agent_id},
+        "hostname": offer.hostname,
+        "url": url_json(offer.hostname, offer.agent_address, offer.http_port),
+        "resources": resources_json(offer.resources + offer.shared_volumes, offer.role, has),
+    }
+    if offer.attributes.entries:
+        found["attributes"] = attributes_json(offer.attributes)
+    if offer.unavailability is not None:
+        found["unavailability"] = unavailability_json(offer.unavailability)
+    if offer.executor_ids:
+        found["executor_ids"] = [{"value": executor_id} for executor_id in offer.executor_ids]
+    if has.multi_role:
+        found["allocation_info"] = {"role": offer.role}
+    return found
+
+
+# -- tasks ------------------------------------------------------------------------------------------------------------
+
+
+def task_of(info: Json) -> Task:
+    """Convert a mesos.v1.TaskInfo. Raises InvalidInput if the task is invalid or needs an unsupported feature."""
+    if ("command" in info) == ("executor" in info):
+        raise InvalidInput("Task should have at least one (but not both) of CommandInfo or ExecutorInfo present")
+    resources = resources_of(info.get("resources", ()))
+    if not resources and "command" in info:
+        raise InvalidInput("Task uses no resources")
+    if problem := id_error(info["task_id"]["value"]):
+        raise InvalidInput(problem)
+    if info.get("max_completion_time", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("Task's `max_completion_time` must be non-negative")
+    if info.get("kill_policy", {}).get("grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("Task's 'kill_policy.grace_period' must be non-negative")
+    grace = info.get("kill_policy", {}).get("grace_period")
+    return Task(
+        task_id=TaskId(info["task_id"]["value"]),
+        resources=resources,
+        command=command_of(info["command"], info.get("container")) if "command" in info else None,
+        executor=executor_of(info["executor"]) if "executor" in info else None,
+        name=info["name"],
+        discovery=discovery_of(info["discovery"]) if "discovery" in info else None,
+        data=info.get("data", b""),
+        kill_grace_ms=DEFAULT_KILL_GRACE_MS if grace is None else duration_ms(grace),
+        max_completion_ms=duration_ms(info["max_completion_time"]) if "max_completion_time" in info else 0,
+        labels=labels_of(info),
+        limits=limits_of(info.get("limits", {})),
+        health_check=check_of(info, "health_check"),
+        check=check_of(info, "check"),
+    )
+
+
+def limits_of(limits: Json) -> TaskLimits:
+    """Convert TaskInfo.limits, in which infinity means no limit. Raises InvalidInput."""
+    values = {name: one["value"] for name, one in limits.items()}
+    if values.keys() - {"cpus", "mem"} or not all(value > 0 for value in values.values()):
+        raise InvalidInput("Only cpus and mem may be included in a task's resource limits, and must be positive")
+    cpus, mem_mib = values.get("cpus", MAX_LIMIT), values.get("mem")
+    return TaskLimits(
+        cpus_milli=round(cpus * MILLI) if cpus < MAX_LIMIT else None,
+        mem_bytes=None if mem_mib is None else round(mem_mib * (1 << 20)) if mem_mib < MAX_LIMIT else UNLIMITED,
+    )
+
+
+def duration_ms(duration: Json) -> int:
+    return max(0, int(duration.get("nanoseconds", 0)) // MILLISECOND_NS)
+
+
+def executor_of(info: Json) -> ExecutorInfo:
+    """Convert a mesos.v1.ExecutorInfo. Raises InvalidInput."""
+    if info.get("type", "CUSTOM") == "DEFAULT" or "command" not in info:
+        raise InvalidInput("An executor of LAUNCH needs a command; the default executor is for LAUNCH_GROUP")
+    if info.get("shutdown_grace_period", {}).get("nanoseconds", 0) < 0:
+        raise InvalidInput("ExecutorInfo's 'shutdown_grace_period' must be non-negative")
+    return ExecutorInfo(
+        executor_id=ExecutorId(info["executor_id"]["value"]),
+        command=command_of(info["command"], info.get("container")),
+        resources=resources_of(info.get("resources", ())),
+        shutdown_grace_ms=duration_ms(info["shutdown_grace_period"]) if "shutdown_grace_period" in info else 5_000,
+        data=info.get("data", b""),
+        name=info.get("name", ""),
+        source=info.get("source", ""),
+        labels=labels_of(info),
+    )
+
+
+def command_of(info: Json, container: Json | None) -> Command:
+    """Convert a mesos.v1.CommandInfo and its ContainerInfo. Raises InvalidInput."""
+    shell = info.get("shell", True)
+    value, arguments = info.get("value"), info.get("arguments", [])
+    if shell and value is None:
+        raise InvalidInput("Shell command is not specified")
+    # Except with Docker, Mesos' `arguments` include argv[0]; this cluster always uses the program's path for it.
+    first = 0 if container is not None and container.get("type") == "DOCKER" else 1
+    argv = (info["value"],) if shell else ((value, *arguments[first:]) if value is not None else tuple(arguments))
+    variables = {one["name"]: one.get("value", "") for one in info.get("environment", {}).get("variables", ())}
+    command = Command(
+        argv=argv,
+        shell=shell,
+        env=variables,
+        uris=tuple(uri_of(one) for one in info.get("uris", ())),
+        user=info.get("user", ""),
+    )
+    return with_secrets(command if container is None else in_container(command, container), info, container or {})
+
+
+def uri_of(info: Json) -> Uri:
+    return Uri(
+        path=info["value"],
+        output_file=info.get("output_file", ""),
+        executable=info.get("executable", False),
+        cache=info.get("cache", False),
+        auto_extract=info.get("extract", True) and not info.get("executable", False),
+    )
+
+
+# -- states -----------------------------------------------------------------------------------------------------------
+
+
+def state_name(state: TaskState, has: Capabilities) -> str:
+    """Return the state's name for a framework with these capabilities."""
+    if not has.partition_aware and state in LOST_STATES:
+        return "TASK_LOST"
+    if state is TaskState.KILLING and not has.task_killing_state:
+        return "TASK_RUNNING"
+    return f"TASK_{state}"
+
+
+@lru_cache(MAX_CACHED)
+def uuid_of(update_id: str) -> bytes:
+    """An RFC 4122 UUID that is always the same for an update."""
+    return _as_uuid(hashlib.blake2b(update_id.encode(), digest_size=16).digest())
+
+
+def shown_uuid(random: bytes) -> str:
+    """An RFC 4122 UUID of 16 random bytes, as text."""
+    digits = _as_uuid(random).hex()
+    return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
+
+
+def _as_uuid(data: bytes) -> bytes:
+    """Set the version (4) and variant bits."""
+    marked = bytearray(data)
+    marked[6] = marked[6] & 0x0F | 0x40
+    marked[8] = marked[8] & 0x3F | 0x80
+    return bytes(marked)
+
+
+def status_json(status: Status, has: Capabilities) -> Json:
+    """A mesos.v1.TaskStatus."""
+    found: Json = {"task_id": {"value": status.task_id}, "state": state_name(status.state, has)}
+    if status.data:
+        found["data"] = status.data
+    if status.message:
+        found["message"] = status.message
+    if status.agent_id:
+        found["agent_id"] = {"value": status.agent_id}
+    found["timestamp"] = status.timestamp_us / 1_000_000
+    if status.healthy is not None:
+        found["healthy"] = status.healthy
+    if status.check_status is not None:
+        found["check_status"] = check_status_json(status.check_status)
+    found["source"] = f"SOURCE_{status.source}"
+    reason = CHECK_REASONS.get(status.changed_check) or REASONS.get(status.reason, status.reason)
+    if status.killed_by == DRAIN:
+        reason = "AGENT_DRAINING"
+    elif status.is_preempted:
+        reason = "CONTAINER_PREEMPTED"
+    if reason:
+        found["reason"] = f"REASON_{reason}"
+    if status.update_id:
+        found["uuid"] = uuid_of(status.update_id)
+    if status.update_id or status.executor_id:
+        found["executor_id"] = {"value": status.executor_id or status.group_executor or status.task_id}
+    if status.labels:
+        found["labels"] = {"labels": [{"key": key, "value": value} for key, value in status.labels]}
+    if status.container_id:
+        found["container_status"] = {"container_id": {"value": status.container_id}}
+    if status.unreachable_since_us:
+        found["unreachable_time"] = {"nanoseconds": status.unreachable_since_us * 1_000}
+    return found
+
+
+def wait_status(exit_status: int | None, signal: int | None) -> int:
+    """Return a wait(2) status: the exit status in the upper byte, or the signal."""
+    return signal if signal is not None else (exit_status or 0) << 8

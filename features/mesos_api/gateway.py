@@ -1,0 +1,156 @@
+"""The master's gateway: the actor that serves Apache Mesos' HTTP APIs.
+
+The gateway of any master serves any client. It forwards calls to the leader and answers reads from a copy of the
+leader's state. Paths are those of Mesos; the prefix `/master` and a trailing slash are optional.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from ...actors.actor import Actor, Context, anybody, handles
+from ...actors.composition import Composition
+from ...protocol.ids import Address, Node, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.gateway import FrameworkOpened, FrameworkOver
+from ...protocol.messages.http import ActorFailed, HttpGone, HttpRequest, PeerGone
+from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
+from ...protocol.messages.watching import Watch
+from ...protocol.resources.bundle import Attributes
+from ...protocol.senders import Sender
+from ..gateway import routes
+from ..gateway.mirroring.feed import Feed
+from ..gateway.mirroring.mirror import Mirror
+from ..gateway.mirroring.mirror_events import Event
+from ..gateway.orders import Orders
+from ..gateway.sliced_reads import SlicedReads
+from ..page.polls import Polls
+from ..page.server import Page
+from .master.endpoint_orders import EndpointOrders
+from .master.endpoints import Endpoints
+from .master.event_streams import EventStreams
+from .master.facts import MEASURE_TERM, Facts
+from .master.operator_api import OperatorApi
+from .scheduler.admission import Admission
+from .scheduler.native_drivers import NativeDrivers
+from .scheduler.scheduler_api import SchedulerApi
+
+PARTS = (Feed, Orders, EventStreams, Facts, Admission, Page, Polls, SlicedReads)
+"""The gateway's parts that have message handlers."""
+
+
+class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
+    """Settings of one gateway."""
+
+    masters: tuple[Address, ...]
+    """Addresses of the masters, this host's master first."""
+    hostname: str
+    """The host name reported to clients."""
+    attributes: Attributes = Attributes()
+    """The host's attributes, which give the master's fault domain."""
+    page_files: dict[str, bytes] = {}
+    """The files of the web page by path. Without them no page is served."""
+
+
+class MasterGateway(Actor):
+    """Routes HTTP requests. Spawn it as `gateway`, in a process with the ports `http`, `host` and `libprocess`."""
+
+    def __init__(self, settings: GatewaySettings) -> None:
+        self.feed = Feed(settings.masters, Mirror(), self._tell, self._is_streamed)
+        self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
+        self.streams = EventStreams(self.feed.mirror)
+        self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
+        self.admission = Admission(lambda: self.feed.leader, lambda name: self.feed.mirror.access.teammates(name))
+        self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
+        self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
+        self.reads = SlicedReads(lambda: self.feed.mirror.access, self.feed.mirror.from_copy)
+        operator_api = OperatorApi(self.facts, self.orders, self.streams, self.reads)
+        self.page = Page(self.feed, self.orders, settings.page_files)
+        self.routes = {
+            **self.page.routes,
+            "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER),
+            **self.drivers.routes,
+            "/api/v1": routes.Route(operator_api.on_request, routes.READWRITE),
+            **Endpoints(self.facts, self.reads).routes,
+            **EndpointOrders(self.facts, operator_api).routes,
+        }
+        self._parts = Composition(
+            (
+                self,
+                self.feed,
+                self.orders,
+                self.streams,
+                self.facts,
+                self.admission,
+                self.page,
+                self.page.polls,
+                self.reads,
+            ),
+            {**self.guards, Sender.ASKED: anybody},
+        )
+
+    def on_start(self, ctx: Context) -> None:
+        self.feed.start(ctx)
+        self.page.start(ctx)
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        self._parts.on_message(ctx, sender, message)
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        self._parts.on_timer(ctx, name)
+
+    def on_link_lost(self, ctx: Context, node: Node) -> None:
+        self.feed.link_lost(ctx, node)
+
+    def _is_streamed(self) -> bool:
+        return bool(self.streams.open)
+
+    def _tell(self, ctx: Context, events: list[Event]) -> None:
+        self.facts.count(events)
+        self.streams.tell(ctx, events)
+
+    @handles(HttpRequest, sender=Sender.PORT)
+    def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
+        self.facts.verbosity.note(ctx, request)
+        self.feed.mirror.reader = request.principal
+        try:
+            routes.dispatch(ctx, self.routes, request, "/master")
+        finally:
+            self.feed.mirror.reader = None
+
+    @handles(HttpGone, sender=Sender.PORT)
+    def on_gone(self, ctx: Context, _sender: Address, message: HttpGone) -> None:
+        self.streams.gone(message.exchange)
+        self.reads.gone(message.exchange)
+        self.page.gone(message.exchange)
+        self.scheduler_api.on_gone(ctx, message)
+
+    @handles(PeerGone, sender=Sender.PORT)
+    def on_peer_gone(self, ctx: Context, _sender: Address, message: PeerGone) -> None:
+        self.drivers.on_peer_gone(ctx, message)
+
+    @handles(ActorFailed, sender=Sender.PORT)
+    def on_actor_failed(self, ctx: Context, _sender: Address, message: ActorFailed) -> None:
+        self.scheduler_api.on_failed(ctx, message.name)
+        self.drivers.forget(ctx, local(message.name))
+        self.admission.release(local(message.name))
+
+    @handles(FrameworkOpened, sender=Sender.PORT)
+    def on_framework_opened(self, ctx: Context, sender: Address, message: FrameworkOpened) -> None:
+        self.scheduler_api.on_opened(ctx, sender, message)
+
+    @handles(FrameworkOver, sender=Sender.PORT)
+    def on_framework_over(self, ctx: Context, sender: Address, message: FrameworkOver) -> None:
+        self.scheduler_api.on_over(ctx, sender, message)
+        self.drivers.forget(ctx, sender)
+        self.admission.release(sender)
+
+    @handles(Refused, sender=Sender.ASKED)
+    def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
+        """Pass the leader's refusal to the page, the order or the watch that it concerns."""
+        if self.page.refused(ctx, sender, message):
+            return
+        if message.operation_id == MEASURE_TERM or self.orders.refused(ctx, message):
+            return
+        if message.about in ("", Watch.__name__) or message.reason in ASK_ELSEWHERE:
+            self.feed.refused(ctx, sender, message)

@@ -1,0 +1,119 @@
+"""Apache Mesos' HTTP APIs of an agent: the executor API, the operator API and the older endpoints.
+
+The APIs are parts of the agent's own actor, so they read its tables directly and need no copy of its state. Paths are
+those of Mesos; the prefix `/slave(1)` and a trailing slash are optional.
+"""
+
+from __future__ import annotations
+
+import functools
+
+from ...actors.actor import Context, handles
+from ...actors.agent import Agent
+from ...actors.composition import on_event
+from ...protocol.ids import Address
+from ...protocol.messages.agent_api import HttpDrained
+from ...protocol.messages.http import HttpGone, HttpRequest
+from ...protocol.ownership import EXECUTOR_PRINCIPAL
+from ...protocol.senders import Sender
+from ..gateway.answers import STATUS_TEXTS
+from ..gateway.errors import CallError
+from ..gateway.routes import Route, dispatch
+from ..gateway.sliced_reads import SlicedReads
+from ..history.accountant import Accountant
+from .agent.endpoints import AgentEndpoints
+from .agent.executor_api import ExecutorApi
+from .agent.files import Files
+from .agent.measurements import FAMILIES, Measurements
+from .agent.native_executors import RECEIVED, NativeExecutors
+from .agent.nested_containers import RECORDIO, NestedContainers
+from .agent.operator_api import AgentOperatorApi
+from .agent.view import AgentView
+from .master.process_endpoints import ProcessEndpoints
+
+READONLY, READWRITE = "mesos-agent-readonly", "mesos-agent-readwrite"
+
+
+class AgentApis:
+    """The agent's extension, after `Accountant`. The process needs the ports `http`, `host`, `files` and `libprocess`.
+    `work_dir` holds the sandboxes."""
+
+    def __init__(self, work_dir: str, agent: Agent) -> None:
+        self._view = view = AgentView(agent.settings, work_dir, agent.registration, agent.workload, agent.resources)
+        self._endpoint = agent.settings.http_endpoint
+        self._executor_api = ExecutorApi(view, agent.executors)
+        self._native = NativeExecutors(view, agent.executors, self._executor_api)
+        self._files = files = Files(view)
+        self._nested = NestedContainers(agent.sessions, agent.workload.access.home_of)
+        agent.tasks.exit_listeners += (self._native.on_container_exited, self._nested.on_container_exited)
+        measurements = Measurements(
+            view, agent.reports, agent.questions, agent.conditions, agent.extensions.get(Accountant)
+        )
+        self._reads = SlicedReads(lambda: agent.workload.access)
+        endpoints = AgentEndpoints(view, measurements, self._reads)
+        operator_api = AgentOperatorApi(view, files, measurements, self._nested, self._reads)
+        process = ProcessEndpoints(view.flags, measurements.metrics, "slave", FAMILIES)
+        for_clients = {
+            **process.routes(READONLY),
+            "/logging/toggle": Route(view.verbosity.toggle, READWRITE, of_master=False),
+            "/containers": Route(endpoints.containers, READONLY, reads_body=False),
+            "/monitor/statistics": Route(
+                functools.partial(endpoints.containers, with_status=False), READONLY, reads_body=False
+            ),
+            "/mesos.internal.FrameworkToExecutorMessage": Route(self._executor_api.on_driver_message, READWRITE),
+        }
+        self.routes = {path: _closed_to_executors(route) for path, route in for_clients.items()}
+        # These show an executor only what is its own.
+        self.routes["/api/v1/executor"] = Route(self._executor_api.on_request, realm="")
+        for kind in RECEIVED:
+            self.routes[f"/mesos.internal.{kind}Message"] = Route(
+                functools.partial(self._native.on_request, kind), READWRITE
+            )
+        self.routes["/api/v1"] = Route(operator_api.on_request, READWRITE)
+        self.routes["/state"] = Route(endpoints.state, READONLY)
+        for do in (files.browse, files.read, files.download, files.debug):
+            self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False, reads_body=False)
+        self._streamed_routes = {path: route._replace(do=_refuse_stream) for path, route in self.routes.items()}
+        self._streamed_routes["/api/v1"] = self.routes["/api/v1"]
+        agent.extensions.add(self._executor_api, files, measurements, self._nested, self._native, self._reads)
+
+    @on_event("agent_started")
+    def on_start(self, ctx: Context) -> None:
+        self._view.started_us = ctx.now_us
+        ctx.log("http", address=self._endpoint)
+        self._native.recover(ctx)
+
+    @handles(HttpRequest, sender=Sender.PORT)
+    def on_http_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
+        self._view.verbosity.note(ctx, request)
+        # A request whose body is streamed has not waited for its team's turn.
+        dispatch(ctx, self._streamed_routes if request.more else self.routes, request, "/slave(1)")
+
+    @handles(HttpDrained, sender=Sender.PORT)
+    def on_http_drained(self, ctx: Context, _sender: Address, message: HttpDrained) -> None:
+        for part in (self._executor_api, self._files, self._nested):
+            part.on_drained(ctx, message.exchange)
+
+    @handles(HttpGone, sender=Sender.PORT)
+    def on_http_gone(self, ctx: Context, _sender: Address, message: HttpGone) -> None:
+        self._executor_api.on_gone(ctx, message.exchange)
+        self._nested.on_gone(ctx, message.exchange)
+        self._files.on_gone(message.exchange)
+        self._reads.gone(message.exchange)
+
+
+PARTS = (AgentApis, ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors, SlicedReads)
+"""The parts that have message handlers."""
+
+
+def _refuse_stream(_ctx: Context, request: HttpRequest) -> None:
+    raise CallError(415, f"{request.path} takes no streamed body; send another Content-Type than {RECORDIO}")
+
+
+def _closed_to_executors(route: Route) -> Route:
+    def do(ctx: Context, request: HttpRequest) -> None:
+        if request.principal.startswith(EXECUTOR_PRINCIPAL):
+            raise CallError(403, STATUS_TEXTS[403])
+        route.do(ctx, request)
+
+    return route._replace(do=do) if route.realm else route

@@ -1,0 +1,1 @@
+"""The master's operator API and older endpoints. Start at `operator_api` and `endpoints`."""

@@ -1,0 +1,310 @@
+"""JSON of agents, frameworks and tasks for the v0 endpoints: `/state`, `/slaves`, `/frameworks`, `/tasks`.
+
+Fields are in Mesos' order. Objects are encoded one by one, so that they can be cached and concatenated: few of 10,000
+agents change between two requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+
+from ....actors.actor import SECOND_US
+from ....protocol.ids import Principal
+from ....protocol.messages.watching import ExecutorRow, OfferRow, TaskRow
+from ....protocol.resources import ranges
+from ....protocol.resources.bundle import MILLI, Attributes, Resource, Resources
+from ....protocol.resources.entry import json_of
+from ...gateway.mirroring.mirror import Mirror
+from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
+from ...gateway.pieces import Pieces, encode, json_list, json_object
+from ..conversion.discovery import discovery_json
+from ..conversion.domains import domain_field
+from ..conversion.network_infos import add_address
+from ..conversion.terms import (
+    AGENT_CAPABILITIES,
+    MESOS_VERSION,
+    agent_port,
+    capabilities_of,
+    executors_for,
+    is_active,
+    is_multi_role,
+    offered_by,
+    pid_of,
+    state_of,
+    transitions,
+    used_by,
+)
+from .host_json import cordon_fields
+from .message_parts import KeptTexts
+
+Json = dict[str, Any]
+
+MAX_KEPT_BYTES = 24 << 20
+"""Size of the cache of encoded tasks, about 500 bytes each. Further tasks are encoded for each request."""
+MAX_KEPT_BUNDLES = 128
+"""Size of the cache of encoded resources, which many agents, offers and tasks have in common."""
+SCALARS: tuple[str, ...] = ("disk", "mem", "gpus", "cpus")
+"""Resources that every resource object lists, even with the amount 0."""
+COUNTED = ("STAGING", "STARTING", "RUNNING", "KILLING", "FINISHED", "KILLED", "FAILED", "LOST", "ERROR", "UNREACHABLE")
+"""Task states that summaries count."""
+
+
+def more(one: bytes, others: Json) -> bytes:
+    """Return the encoded object `one` with the fields `others` appended."""
+    return one[:-1] + b"," + encode(others)[1:]
+
+
+# -- resources --------------------------------------------------------------------------------------------------------
+
+
+def resources_json(bundles: Iterable[Iterable[Resource]]) -> Json:
+    """Return the sum of `bundles` over all roles."""
+    scalars = dict.fromkeys(SCALARS, 0)
+    others: dict[str, list[Resource]] = {}
+    for bundle in bundles:
+        for one in bundle:
+            if one.scalar:
+                scalars[one.kind_name] = scalars.get(one.kind_name, 0) + one.scalar
+            else:
+                others.setdefault(one.name, []).append(one)
+    found: Json = {name: milli / MILLI for name, milli in scalars.items()}
+    for name in sorted(others):
+        found[name] = _text_of(others[name])
+    return found
+
+
+@lru_cache(MAX_KEPT_BUNDLES)
+def _bundle_json(resources: Resources) -> msgspec.Raw:
+    return msgspec.Raw(encode(resources_json((resources,))))
+
+
+def _text_of(entries: list[Resource]) -> str:
+    if entries[0].ranges:
+        return _ranges(ranges.canonical([one for entry in entries for one in entry.ranges]))
+    return "{" + ", ".join(sorted({item for entry in entries for item in entry.items})) + "}"
+
+
+def _ranges(found: Iterable[tuple[int, int]]) -> str:
+    return "[" + ", ".join(f"{begin}-{end}" for begin, end in found) + "]"
+
+
+def attributes_json(attributes: Attributes) -> Json:
+    """Return each attribute as a number or a string."""
+    return {
+        one.name: one.scalar / MILLI if one.scalar is not None else _ranges(one.ranges) if one.ranges else one.text
+        for one in attributes
+    }
+
+
+def by_role(resources: Resources) -> dict[str, list[Resource]]:
+    """Return the reserved resources, by role."""
+    found: dict[str, list[Resource]] = {}
+    for one in resources:
+        if one.role != "*":
+            found.setdefault(one.role, []).append(one)
+    return found
+
+
+def full(resources: Iterable[Resource], role: str = "") -> list[Json]:
+    """Return Resource messages in both reservation formats, allocated to `role`."""
+    found = []
+    for one in resources:
+        entry = json_of(one, "both")
+        if one.scalar:
+            entry["scalar"] = {"value": one.scalar / MILLI}
+        if role:
+            entry["allocation_info"] = {"role": role}
+        found.append(entry)
+    return found
+
+
+def _full_of(held: Mapping[Any, Resources]) -> list[Json]:
+    return [entry for role, resources in held.items() for entry in full(resources, role)]
+
+
+# -- agents -----------------------------------------------------------------------------------------------------------
+
+
+def agent_json(agent: MirroredAgent) -> bytes:
+    """Encode an agent for `/state`."""
+    made = agent.made.get("agent")
+    if made is None:
+        known = agent.described.get("agent")
+        if known is None:
+            known = agent.described["agent"] = _description(agent)
+        held = {
+            "used_resources": _bundle_json(used_by(agent)),
+            "offered_resources": _bundle_json(offered_by(agent)),
+        }
+        made = agent.made["agent"] = b",".join((known[0], encode(held)[1:-1], known[1]))
+    return made
+
+
+def _description(agent: MirroredAgent) -> tuple[bytes, bytes]:
+    """Encode the fields before and after those that depend on the agent's tasks and offers."""
+    row, resources = agent.row, agent.row.total
+    before = recovered_agent_json(agent)
+    before["pid"] = pid_of(row.info)
+    before["registered_time"] = row.registered_us / SECOND_US
+    if row.reregistered_us:
+        before["reregistered_time"] = row.reregistered_us / SECOND_US
+    before["resources"] = _bundle_json(resources)
+    behind = {
+        "reserved_resources": {role: resources_json((own,)) for role, own in by_role(resources).items()},
+        "unreserved_resources": _bundle_json(Resources(tuple(one for one in resources if one.role == "*"))),
+        "active": is_active(row),
+        **cordon_fields(row, v0=True),
+        "version": MESOS_VERSION,
+        "capabilities": AGENT_CAPABILITIES,
+    }
+    return encode(before)[:-1], encode(behind)[1:]
+
+
+def recovered_agent_json(agent: MirroredAgent) -> Json:
+    """Describe an agent that is in the registry but has not reregistered yet."""
+    info = agent.row.info
+    return {
+        "id": agent.row.agent_id,
+        "hostname": info.hostname,
+        "port": agent_port(info),
+        "attributes": attributes_json(info.attributes),
+        **domain_field(info.attributes),
+    }
+
+
+def agent_in_full(agent: MirroredAgent) -> bytes:
+    """Encode an agent for `/slaves`, which also lists its resources as Resource messages."""
+    resources = agent.row.total
+    details = {
+        "reserved_resources_full": {role: full(own) for role, own in by_role(resources).items()},
+        "unreserved_resources_full": full(one for one in resources if one.role == "*"),
+        "used_resources_full": _full_of(agent.allocated()),
+        "offered_resources_full": _full_of(agent.offered()),
+    }
+    return more(agent_json(agent), details)
+
+
+# -- frameworks -------------------------------------------------------------------------------------------------------
+
+
+def framework_summary(framework: MirroredFramework, used: Resources, offered: Resources) -> Json:
+    """Describe a framework for `/state-summary`. `used` and `offered` are its totals."""
+    row = framework.row
+    return {
+        "id": row.framework_id,
+        "name": row.info.name,
+        "used_resources": resources_json((used,)),
+        "offered_resources": resources_json((offered,)),
+        "capabilities": capabilities_of(row.info),
+        "hostname": row.info.hostname,
+        "webui_url": row.info.webui_url,
+        "active": row.connected,
+        "connected": row.connected,
+        "recovered": not (row.registered_us or row.unregistered_us),
+    }
+
+
+def executor_json(executor: ExecutorRow) -> Json:
+    return {
+        "executor_id": executor.executor_id,
+        "name": "",
+        "framework_id": executor.framework_id,
+        "command": {"value": executor.command, "argv": [], "uris": []},
+        "resources": resources_json((executor.resources,)),
+        "role": executor.role,
+        "type": "CUSTOM",
+        "slave_id": executor.agent_id,
+    }
+
+
+def offer_json(offer: OfferRow) -> Json:
+    return {
+        "id": offer.offer_id,
+        "framework_id": offer.framework_id,
+        "allocation_info": {"role": offer.role},
+        "slave_id": offer.agent_id,
+        "resources": _bundle_json(offer.resources),
+    }
+
+
+def states_json(holder_states: Mapping[Any, int]) -> dict[str, int]:
+    """Return the number of tasks in each state, for summaries."""
+    return {f"TASK_{name}": holder_states.get(name, 0) for name in COUNTED}
+
+
+class EndpointJson:
+    """Encodes frameworks and tasks, and caches the encoded tasks and offers."""
+
+    def __init__(self, mirror: Mirror) -> None:
+        self.tasks = KeptTexts(lambda row: encode(task_json(row, mirror.state.address_of(row))), MAX_KEPT_BYTES)
+        self.offers = KeptTexts(lambda row: encode(offer_json(row)), MAX_KEPT_BYTES)
+
+    def task(self, row: TaskRow) -> bytes:
+        """Encode a task."""
+        return self.tasks.text(row.number, row)
+
+    def framework(self, framework: MirroredFramework, reader: Principal) -> Pieces:
+        """Encode a framework for `/state`, as `reader` may see it."""
+        row, used, offered = framework.row, used_by(framework), offered_by(framework)
+        summary = framework_summary(framework, used, offered)
+        summary["user"] = row.info.user
+        summary["failover_timeout"] = row.info.failover_timeout_ms / 1_000
+        summary["checkpoint"] = True
+        summary["registered_time"] = row.registered_us / SECOND_US
+        summary["unregistered_time"] = row.unregistered_us / SECOND_US
+        if row.info.principal:
+            summary["principal"] = row.info.principal
+        summary["resources"] = resources_json((used, offered))
+        if row.reregistered_us:
+            summary["reregistered_time"] = row.reregistered_us / SECOND_US
+        if is_multi_role(row.info):
+            summary["roles"] = row.info.roles
+        else:
+            summary["role"] = next(iter(row.info.roles), "*")
+        summary |= {
+            "tasks": json_list(map(self.task, framework.tasks.values())),
+            "unreachable_tasks": json_list(map(self.task, framework.unreachable.values())),
+            "completed_tasks": json_list(map(self.task, framework.ended.values())),
+            "offers": json_list(map(self.offers.text, framework.offers, framework.offers.values())),
+            "executors": json_list(encode(executor_json(one)) for one in executors_for(framework, reader)),
+            "offer_constraints": {},
+        }
+        if row.info.labels:
+            summary["labels"] = labels_json(row.info.labels)
+        return json_object(summary)
+
+
+def labels_json(labels: Mapping[str, str]) -> list[Json]:
+    return [{"key": key, "value": value} for key, value in labels.items()]
+
+
+def task_json(row: TaskRow, agent_address: str) -> Json:
+    """Return a task as `/state` shows it."""
+    statuses = []
+    for time_us, state, _reason, _message in transitions(row.history):
+        status: Json = {"state": f"TASK_{state}", "timestamp": time_us / SECOND_US}
+        if row.container_id:
+            status["container_status"] = {"container_id": {"value": row.container_id}}
+        statuses.append(add_address(status, agent_address))
+    if statuses and row.healthy is not None:
+        statuses[-1]["healthy"] = row.healthy
+    found: Json = {
+        "id": row.task_id,
+        "name": row.name or row.task_id,
+        "framework_id": row.framework_id,
+        "executor_id": row.executor_id,
+        "slave_id": row.agent_id,
+        "state": state_of(row),
+        "resources": _bundle_json(row.resources),
+        "role": row.role,
+        "statuses": statuses,
+    }
+    if row.labels:
+        found["labels"] = labels_json(row.labels)
+    if row.discovery is not None:
+        found["discovery"] = discovery_json(row.discovery)
+    return found

@@ -1,0 +1,272 @@
+"""The master's read-only v0 endpoints, used by Mesos' web UI, its CLI and dashboards: `/state`, `/slaves`, …
+
+Every method is treated as GET. With `?jsonp=NAME` the response is JSONP. Fields, their order and empty lists are as in
+Mesos.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from ....actors.actor import Context
+from ....actors.sharing.consumption import consumption
+from ....protocol.ids import AgentId
+from ....protocol.messages.http import HttpRequest
+from ....protocol.messages.quotas import Quota
+from ....protocol.messages.watching import TaskRow
+from ....protocol.resources import ranges
+from ....protocol.resources.bundle import MILLI, Resources
+from ...gateway.answers import answer
+from ...gateway.errors import CallError
+from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
+from ...gateway.pieces import Pieces, batches, encode, json_list, json_object
+from ...gateway.routes import READONLY, READWRITE, Route, query_of
+from ...gateway.sliced_reads import SlicedReads
+from ..conversion.terms import (
+    RECOVERING,
+    is_active,
+    is_listed,
+    offered_by,
+    used_by,
+)
+from .endpoint_json import (
+    EndpointJson,
+    agent_in_full,
+    agent_json,
+    framework_summary,
+    more,
+    recovered_agent_json,
+    states_json,
+)
+from .facts import Facts
+from .host_json import cluster_status_json
+from .metrics import FAMILIES
+from .operator_reads import held_by_role, roles_of, weight_of
+from .process_endpoints import VERSION, ProcessEndpoints, answer_json, answer_large_json
+from .quota_calls import numbers
+
+TASK_LIMIT = 100
+"""The default `limit` of `/tasks` (Mesos: src/master/constants.hpp)."""
+
+
+class Endpoints:
+    """Routes and handlers of the read-only endpoints."""
+
+    def __init__(self, facts: Facts, sliced: SlicedReads) -> None:
+        self._sliced = sliced
+        self._facts = facts
+        self._json = EndpointJson(facts.mirror)
+        self.routes = {
+            **ProcessEndpoints(facts.flags, facts.measure, "master", FAMILIES).routes(READONLY),
+            "/logging/toggle": Route(facts.verbosity.toggle, READWRITE, of_master=False),
+            "/redirect": Route(self._redirect, realm="", exact=True),
+            "/state": self._large(self._state),
+            "/state-summary": self._large(self._state_summary),
+            "/slaves": self._large(self._slaves),
+            "/frameworks": self._large(self._frameworks),
+            "/tasks": self._large(self._tasks),
+            "/roles": self._large(self._roles),
+            "/maintenance/status": Route(self._maintenance),
+            "/files/debug": Route(lambda ctx, request: answer_json(ctx, request, b"{}"), of_master=False),
+            **{f"/files/{name}": Route(_no_file, of_master=False) for name in ("browse", "read", "download")},
+        }
+
+    def _large(self, build: Callable[[HttpRequest], Pieces]) -> Route:
+        """The route of an endpoint whose answer grows with the cluster. `build` must be a generator function."""
+
+        def do(ctx: Context, request: HttpRequest) -> None:
+            self._facts.check_known()
+            answer_large_json(ctx, request, self._sliced, build)
+
+        return Route(do)
+
+    # -- who is asked -------------------------------------------------------------------------------------------------
+
+    def _redirect(self, ctx: Context, request: HttpRequest) -> None:
+        """Redirect to this gateway, since every gateway answers for the leader."""
+        answer(ctx, request, 307, "", (("Location", f"//{request.headers.get('host') or request.here}"),))
+
+    # -- the cluster --------------------------------------------------------------------------------------------------
+
+    def _census(self) -> dict[str, Any]:
+        census, agents = self._facts.state.census, self._facts.state.agents.values()
+        if "listed" not in census:  # the web page keeps a value there too
+            census["listed"] = [agent for agent in agents if is_listed(agent.row)]
+            census["recovering"] = [agent for agent in agents if agent.row.state == RECOVERING]
+            census["active"] = sum(is_active(agent.row) for agent in agents)
+            census["unreachable"] = sum(agent.row.state == "unreachable" for agent in agents)
+        return census
+
+    def _agents(self) -> list[MirroredAgent]:
+        agents: list[MirroredAgent] = self._census()["listed"]
+        return agents
+
+    def _recovered(self) -> list[Any]:
+        return list(map(recovered_agent_json, self._census()["recovering"]))
+
+    def _known_frameworks(self, framework_id: str | None = None) -> tuple[list[MirroredFramework], ...]:
+        """Return the current and the completed frameworks, filtered by `framework_id` if given."""
+        both: tuple[list[MirroredFramework], ...] = ([], [])
+        for framework in self._facts.state.frameworks.values():
+            if framework_id in (None, framework.row.framework_id):
+                both[framework.row.unregistered_us > 0].append(framework)
+        return both
+
+    def _maintenance(self, ctx: Context, request: HttpRequest) -> None:
+        self._facts.check_known()
+        answer_json(ctx, request, encode(cluster_status_json(self._facts.state)))
+
+    def _state(self, request: HttpRequest) -> Pieces:
+        yield from self._json.tasks.keep(self._facts.state.tasks)
+        yield from self._json.offers.keep(self._facts.state.offers)
+        agents, (frameworks, completed) = self._agents(), self._known_frameworks()
+        master, version = self._facts.master(request.here), VERSION
+        active = self._census()["active"]
+        about = version | {
+            "start_time": self._facts.elected_s(),
+            "elected_time": self._facts.elected_s(),
+            "id": master["id"],
+            "pid": master["pid"],
+            "hostname": master["hostname"],
+            **self._facts.domain,
+            "capabilities": [one["type"] for one in master["capabilities"] if one],
+            "activated_slaves": float(active),
+            "deactivated_slaves": float(len(agents) - active),
+            "unreachable_slaves": float(self._census()["unreachable"]),
+            "leader": master["pid"],
+            "leader_info": {name: master[name] for name in ("id", "pid", "port", "hostname")},
+            "flags": self._facts.flags(request),
+        }
+        found = {
+            "slaves": json_list(map(agent_json, agents)),
+            "recovered_slaves": self._recovered(),
+            "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
+            "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
+            "orphan_tasks": (),
+            "unregistered_frameworks": (),
+        }
+        yield from json_object(about | found)
+
+    def _state_summary(self, request: HttpRequest) -> Pieces:
+        frameworks, _ = self._known_frameworks()
+        on_agents: dict[str, set[str]] = {}
+        with_agents: dict[str, set[AgentId]] = {}
+        for framework in frameworks:
+            framework_id = framework.row.framework_id
+            with_agents[framework_id] = mine = {
+                row.agent_id
+                for group in (framework.tasks, framework.unreachable, framework.ended)
+                for row in group.values()
+            }
+            for agent_id in mine:
+                on_agents.setdefault(agent_id, set()).add(framework_id)
+        slaves = (
+            more(
+                agent_json(agent),
+                states_json(agent.states) | {"framework_ids": sorted(on_agents.get(agent.row.agent_id, ()))},
+            )
+            for agent in self._agents()
+        )
+        summaries = (
+            framework_summary(one, used_by(one), offered_by(one))
+            | states_json(one.states)
+            | {"slave_ids": sorted(with_agents[one.row.framework_id])}
+            for one in frameworks
+        )
+        hostname = self._facts.master(request.here)["hostname"]
+        found = {"hostname": hostname, "slaves": json_list(slaves), "frameworks": json_list(map(encode, summaries))}
+        yield from json_object(found)
+
+    def _slaves(self, request: HttpRequest) -> Pieces:
+        wanted = query_of(request).get("slave_id")
+        agents = [agent for agent in self._agents() if wanted in (None, agent.row.agent_id)]
+        recovered = [one for one in self._recovered() if wanted in (None, one["id"])]
+        found = {"slaves": json_list(map(agent_in_full, agents)), "recovered_slaves": recovered}
+        yield from json_object(found)
+
+    def _frameworks(self, request: HttpRequest) -> Pieces:
+        frameworks, completed = self._known_frameworks(query_of(request).get("framework_id"))
+        found = {
+            "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
+            "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
+            "unregistered_frameworks": (),
+        }
+        yield from json_object(found)
+
+    def _tasks(self, request: HttpRequest) -> Pieces:
+        query = query_of(request)
+        framework_id, task_id = query.get("framework_id"), query.get("task_id")
+        rows: list[TaskRow] = []
+        times_us: list[int] = []
+        for batch, cost in batches(list(self._facts.state.tasks.values())):
+            found = [
+                row for row in batch if framework_id in (None, row.framework_id) and task_id in (None, row.task_id)
+            ]
+            rows += found
+            times_us += map(_first_status_us, found)
+            yield cost
+        order = sorted(range(len(rows)), key=times_us.__getitem__, reverse=query.get("order") != "asc")
+        limit, offset = _number(query.get("limit"), TASK_LIMIT), max(0, _number(query.get("offset"), 0))
+        shown = order[offset : offset + limit] if limit >= 0 else order[offset:]
+        yield from json_object({"tasks": json_list(self._json.task(rows[at]) for at in shown)})
+
+    def _roles(self, request: HttpRequest) -> Pieces:
+        state = self._facts.state
+        held, reserved = held_by_role(state), _reserved(agent.row.total for agent in self._agents())
+        none = (Resources(), Resources())
+        found, roles = [], roles_of(state)
+        consumed = consumption(roles, ((role, used) for role, (used, _) in held.items()), reserved.values())
+        for role, frameworks in roles.items():
+            allocated, offered = held.get(role, none)
+            quota = state.quotas.get(role, Quota(role))
+            amounts = {"guarantee": quota.guarantees, "limit": quota.limits, "consumed": consumed[role]}
+            found.append(
+                {
+                    "name": role,
+                    "weight": weight_of(state, role),
+                    "quota": {"role": role} | {name: numbers(part) for name, part in amounts.items()},
+                    "resources": _amounts(allocated + offered),
+                    "allocated": _amounts(allocated),
+                    "offered": _amounts(offered),
+                    "reserved": _amounts(reserved.get(role, Resources())),
+                    "frameworks": frameworks,
+                }
+            )
+        yield encode({"roles": found})
+
+
+def _no_file(ctx: Context, request: HttpRequest) -> None:
+    """Answer like a Mesos master that has no log file."""
+    if "path" not in query_of(request):
+        raise CallError(400, "Expecting 'path=value' in query.\n")
+    answer(ctx, request, 404, None if request.path.rstrip("/").endswith("download") else "")
+
+
+def _first_status_us(row: TaskRow) -> int:
+    """Return the time of the task's first status, or of its launch if it has none."""
+    return row.history[min(1, len(row.history) - 1)][0]
+
+
+def _number(text: str | None, otherwise: int) -> int:
+    return int(text) if text is not None and re.fullmatch(r"-?\d{1,18}", text) else otherwise
+
+
+def _amounts(resources: Resources) -> dict[str, float]:
+    """Return amounts for `/roles`, where a range or set counts as its size."""
+    found: dict[str, float] = {}
+    for one in resources:
+        amount = one.scalar / MILLI if one.scalar else float(ranges.size(one.ranges) or len(one.items))
+        found[one.name] = found.get(one.name, 0.0) + amount
+    return found
+
+
+def _reserved(bundles: Iterable[Resources]) -> dict[str, Resources]:
+    """Return the total reserved resources, by role."""
+    found: dict[str, Resources] = {}
+    for bundle in bundles:
+        for one in bundle:
+            if one.role != "*":
+                found[one.role] = found.get(one.role, Resources()) + Resources((one,))
+    return found

@@ -1,0 +1,296 @@
+"""Cluster metrics under Apache Mesos' names, for `/metrics/snapshot` and `/metrics`.
+
+Values are computed from the mirror. Metrics that this cluster does not measure are omitted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.json import encode
+
+from ....actors.actor import SECOND_US
+from ....actors.metrics.mesos_names import MESSAGE_METRICS
+from ....actors.metrics.series import Metrics, heading, series_lines
+from ....protocol.ids import FrameworkId
+from ....protocol.messages.gateway import HostLoad
+from ....protocol.resources.bundle import MILLI, Resources
+from ....protocol.task_state import TERMINAL, TaskState
+from ...gateway.metrics.traffic import COUNTERS, with_sums
+from ...gateway.mirroring.mirror_events import (
+    AgentAdded,
+    AgentRemoved,
+    Event,
+    FrameworkRemoved,
+    Restarted,
+    TaskUpdated,
+)
+from ...gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
+from ..conversion.terms import is_active, is_listed
+from .cluster_series import allocated
+
+MEASURED = ("cpus", "mem", "disk", "gpus")
+ENDS = ("dropped", "error", "failed", "finished", "gone", "gone_by_operator", "killed", "lost")
+"""Mesos' names of terminal states. `lost` stays 0, because this cluster uses the more specific states."""
+GOING_ON = ("killing", "running", "staging", "starting", "unreachable")
+MAX_TEAM_BYTES = 4 << 20
+"""Among several teams, the estimated size of the metrics of one team's frameworks. Its later frameworks have none."""
+SUFFIX_BYTES = 40
+"""The estimated size of a metric after its framework's prefix, with its value."""
+
+
+class Counts:
+    """Counters of the events that this gateway has seen in the leader's term."""
+
+    def __init__(self) -> None:
+        self.ends: Counter[str] = Counter()
+        """Number of tasks by terminal state."""
+        self.ends_of: dict[FrameworkId, Counter[str]] = defaultdict(Counter)
+        """Number of tasks by terminal state, for each current framework."""
+        self.added = self.unreachable = self.gone = 0
+        """Numbers of agents that registered, became unreachable, and were marked gone."""
+
+    def take(self, events: Iterable[Event], state: MirroredState) -> None:
+        """Count `events`. `state` is the state after them."""
+        for event in events:
+            match event:
+                case TaskUpdated(row, (_, end, _, _)) if end in TERMINAL:
+                    self._end(row.framework_id, end)
+                case AgentAdded():
+                    self.added += 1
+                case AgentRemoved(row):
+                    self.unreachable += row.state == "unreachable"
+                    self.gone += row.state == "gone"
+                case FrameworkRemoved(row):
+                    self.ends_of.pop(row.framework_id, None)
+                case Restarted():
+                    self._begin(state)
+
+    def _end(self, framework_id: FrameworkId, state: str) -> None:
+        self.ends[name := state.lower()] += 1
+        self.ends_of[framework_id][name] += 1
+
+    def _begin(self, state: MirroredState) -> None:
+        """Reset the counters from the completed tasks of a rebuilt mirror."""
+        self.__init__()  # type: ignore[misc]
+        since_us = 0 if state.master is None else state.master.elected_us
+        rows = [agent.row for agent in state.agents.values()]
+        self.added = sum(row.registered_us > 0 for row in rows)
+        self.unreachable = sum(row.state == "unreachable" and row.since_us >= since_us for row in rows)
+        self.gone = sum(row.state == "gone" and row.since_us >= since_us for row in rows)
+        for row in state.tasks.values():
+            if row.state in TERMINAL and row.history[-1][0] >= since_us:
+                self._end(row.framework_id, row.state)
+
+
+def snapshot(state: MirroredState, counts: Counts, listeners: int, elected: bool, now_us: int) -> Metrics:
+    """Return the cluster's metrics. `listeners` is the number of event streams; `elected` is whether
+    this gateway's master leads."""
+    found: Metrics = {"master/elected": float(elected), "master/operator_event_stream_subscribers": float(listeners)}
+    if state.master is not None:
+        found["master/uptime_secs"] = max(0, now_us - state.master.elected_us) / SECOND_US
+    found |= _agents(state, counts) | _resources(state) | _frameworks(state) | _tasks(state, counts)
+    for framework in _measured(state):
+        found |= _framework(framework, counts)
+    return found
+
+
+def _measured(state: MirroredState) -> Iterator[MirroredFramework]:
+    """Yield the frameworks that have metrics of their own."""
+    sizes_bytes = Counter[str]()
+    for framework in (one for one in state.frameworks.values() if not one.row.unregistered_us):
+        info = framework.row.info
+        if team := state.access.timed_team(info.principal):
+            count = len(COUNTERS) + len(ENDS) + len(GOING_ON) + len(info.roles)
+            sizes_bytes[team] += count * (len(encode(_prefix(framework))) + SUFFIX_BYTES) + len(encode(info.roles))
+        if sizes_bytes[team] <= MAX_TEAM_BYTES:
+            yield framework
+
+
+def of_host(load: HostLoad) -> Metrics:
+    """Return the `system/` metrics of the gateway's host, and those of its processes."""
+    return {
+        "system/cpus_total": float(load.cpus),
+        "system/load_15min": load.load_15min,
+        "system/load_1min": load.load_1min,
+        "system/load_5min": load.load_5min,
+        "system/mem_free_bytes": float(load.mem_free_bytes),
+        "system/mem_total_bytes": float(load.mem_total_bytes),
+        **load.metrics,
+    }
+
+
+def of_traffic(state: MirroredState, frameworks: Iterable[tuple[FrameworkId, dict[str, int]]]) -> Metrics:
+    """Return the metrics of the frameworks' calls, events, offers and operations, given the leader's counters."""
+    found: Metrics = {}
+    counted = dict(frameworks)
+    for framework in _measured(state):
+        if (counts := counted.get(framework.row.framework_id)) is not None:
+            begin = _prefix(framework)
+            found |= {f"{begin}/{name}": float(count) for name, count in with_sums(counts).items()}
+    return found
+
+
+def _prefix(framework: MirroredFramework) -> str:
+    return f"master/frameworks/{framework.row.info.name}/{framework.row.framework_id}"
+
+
+def _agents(state: MirroredState, counts: Counts) -> Metrics:
+    rows = [agent.row for agent in state.agents.values()]
+    listed = [row for row in rows if is_listed(row)]
+    active = sum(map(is_active, listed))
+    disconnected = sum(row.state == "disconnected" for row in listed)
+    return {
+        "master/slaves_active": float(active),
+        "master/slaves_inactive": float(len(listed) - active),
+        "master/slaves_connected": float(len(listed) - disconnected),
+        "master/slaves_disconnected": float(disconnected),
+        "master/slaves_unreachable": float(sum(row.state == "unreachable" for row in rows)),
+        "master/slave_registrations": float(counts.added),
+        "master/slave_removals": float(counts.unreachable + counts.gone),
+        "master/slave_removals/reason_unhealthy": float(counts.unreachable),
+        "master/slave_unreachable_completed": float(counts.unreachable),
+    }
+
+
+def _resources(state: MirroredState) -> Metrics:
+    listed = [agent for agent in state.agents.values() if is_listed(agent.row)]
+    have = amounts(agent.row.total + agent.row.revocable for agent in listed)
+    used: Counter[str] = Counter()
+    for (_, name), milli in allocated(state).items():
+        used[name] += milli
+    offered = amounts(offer.resources for offer in state.offers.values())
+    found = {"master/outstanding_offers": float(len(state.offers))}
+    for name in (*MEASURED, *(f"{name}_revocable" for name in MEASURED)):
+        found[f"master/{name}_total"] = have[name] / MILLI
+        found[f"master/{name}_used"] = used[name] / MILLI
+        found[f"master/{name}_percent"] = used[name] / have[name] if have[name] else 0.0
+        if have[name] and name in MEASURED:
+            found[f"allocator/mesos/resources/{name}/total"] = have[name] / MILLI
+            found[f"allocator/mesos/resources/{name}/offered_or_allocated"] = (used[name] + offered[name]) / MILLI
+    return found
+
+
+def amounts(bundles: Iterable[Resources]) -> Counter[str]:
+    """Thousandths of each scalar resource, of all bundles and roles together."""
+    found: Counter[str] = Counter()
+    for bundle in bundles:
+        for one in bundle.entries:
+            if one.scalar:
+                found[one.kind_name] += one.scalar
+    return found
+
+
+def _frameworks(state: MirroredState) -> Metrics:
+    rows = [framework.row for framework in state.frameworks.values() if not framework.row.unregistered_us]
+    connected = float(sum(row.connected for row in rows))
+    away = len(rows) - connected
+    return {
+        "master/frameworks_active": connected,
+        "master/frameworks_connected": connected,
+        "master/frameworks_disconnected": away,
+        "master/frameworks_inactive": away,
+    }
+
+
+def _tasks(state: MirroredState, counts: Counts) -> Metrics:
+    now: Counter[TaskState] = Counter()
+    for framework in state.frameworks.values():
+        now.update(framework.states)
+    found = {f"master/tasks_{name}": float(now[TaskState(name.upper())]) for name in GOING_ON}
+    return found | {f"master/tasks_{name}": float(counts.ends[name]) for name in ENDS}
+
+
+def _framework(framework: MirroredFramework, counts: Counts) -> Metrics:
+    row = framework.row
+    begin = _prefix(framework)
+    ends = counts.ends_of.get(row.framework_id, Counter())
+    found = {f"{begin}/subscribed": float(row.connected)}
+    found |= {f"{begin}/roles/{role}/suppressed": float(role in row.suppressed_roles) for role in row.info.roles}
+    for name in GOING_ON:
+        found[f"{begin}/tasks/active/task_{name}"] = float(framework.states.get(TaskState(name.upper()), 0))
+    return found | {f"{begin}/tasks/terminal/task_{name}": float(ends[name]) for name in ENDS}
+
+
+# -- for Prometheus ---------------------------------------------------------------------------------------------------
+
+PLAIN = ("system/", "registrar/", "allocator/mesos/allocation_run_", "master/event_queue_")
+"""Prefixes of the metrics that become gauges of the same name."""
+Family = tuple[str, str, str, str, dict[str, str]]
+FAMILIES: Sequence[Family] = (
+    ("mesos_master_elected", "gauge", "1 if the master of this host leads.", "", {"": "master/elected"}),
+    ("mesos_master_uptime_seconds", "gauge", "How long the leader leads.", "", {"": "master/uptime_secs"}),
+    ("mesos_master_offers_pending", "gauge", "Offers without an answer.", "", {"": "master/outstanding_offers"}),
+    (
+        "mesos_master_slaves_state",
+        "gauge",
+        "Agents by state.",
+        "state",
+        {
+            "connected_active": "master/slaves_active",
+            "connected_inactive": "master/slaves_inactive",
+            "disconnected_inactive": "master/slaves_disconnected",
+            "unreachable": "master/slaves_unreachable",
+        },
+    ),
+    (
+        "mesos_master_frameworks_state",
+        "gauge",
+        "Frameworks by state.",
+        "state",
+        {
+            "connected_active": "master/frameworks_active",
+            "connected_inactive": "master/frameworks_inactive",
+            "disconnected_inactive": "master/frameworks_disconnected",
+        },
+    ),
+    (
+        "mesos_master_task_states_current",
+        "gauge",
+        "Tasks that go on, by state.",
+        "state",
+        {name: f"master/tasks_{name}" for name in GOING_ON},
+    ),
+    (
+        "mesos_master_task_states_exit",
+        "counter",
+        "Tasks that ended, by how they did.",
+        "state",
+        {("errored" if name == "error" else name): f"master/tasks_{name}" for name in ENDS},
+    ),
+    (
+        "mesos_master_messages",
+        "counter",
+        "Messages that the leader received, by type.",
+        "type",
+        {name: f"master/messages_{name}" for name in MESSAGE_METRICS},
+    ),
+    ("mesos_master_allocation_runs", "counter", "Runs of the allocator.", "", {"": "allocator/mesos/allocation_runs"}),
+)
+"""Prometheus families: name, type, help, label, and the Mesos metric of each label value. Names are
+mesos_exporter's."""
+
+
+def exposition(
+    metrics: Metrics, open_metrics: bool, prefix: str = "master", families: Sequence[Family] = FAMILIES
+) -> str:
+    """Format `metrics` in Prometheus' text format, or in OpenMetrics."""
+    lines: list[str] = []
+    for name, kind, text, label, values in families:
+        total = "_total" if kind == "counter" else ""
+        lines += heading(name, kind, text, open_metrics)
+        for value, metric in values.items():
+            labels = f'{{{label}="{value}"}}' if label else ""
+            if metric in metrics:
+                lines.append(f"{name}{total}{labels} {metrics[metric]!r}")
+    for name in MEASURED:
+        family = f"mesos_{prefix}_{name}"
+        lines += [f"# TYPE {family} gauge", f"# HELP {family} Free and used {name}; mem and disk in MiB."]
+        have, used = metrics[f"{prefix}/{name}_total"], metrics[f"{prefix}/{name}_used"]
+        lines += [f'{family}{{type="free"}} {have - used!r}', f'{family}{{type="used"}} {used!r}']
+    for name in sorted(name for name in metrics if name.startswith(PLAIN)):
+        family = "mesos_" + name.replace("/", "_")
+        lines += [*heading(family, "gauge", f"Mesos' metric {name}.", open_metrics), f"{family} {metrics[name]!r}"]
+    lines += series_lines(metrics, open_metrics)
+    return "\n".join([*lines, "# EOF"] if open_metrics else lines) + "\n"

@@ -1,0 +1,189 @@
+"""The operator API: `POST /api/v1`. Reads are answered from the mirror; changes are forwarded to the leader.
+
+Calls for unimplemented features change nothing. They get Mesos' own error where that is true here, and
+501 otherwise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from ....actors.actor import Context
+from ....actors.metrics.series import mesos_named
+from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, role_error
+from ....protocol.messages.clients import MarkAgentGone, SetRoleWeight
+from ....protocol.messages.http import HttpRequest
+from ....protocol.messages.scheduler import Teardown
+from ....protocol.resources.bundle import MILLI
+from ...gateway.answers import answer_data
+from ...gateway.errors import CallError
+from ...gateway.orders import Orders
+from ...gateway.sliced_reads import SlicedReads
+from ..conversion.operations import OPERATOR_CALLS, operations_message, resource_order
+from ..conversion.translation import Json
+from ..encoding.media_types import READERS, WRITERS, accepted_kind, check_post
+from .event_streams import EventStreams
+from .facts import Facts
+from .host_calls import HOST_CALLS, host_order
+from .host_json import cluster_status_json, schedule_json
+from .message_parts import PartWriter
+from .operator_reads import OperatorReads, weights_message
+from .process_endpoints import VERSION
+from .quota_calls import QUOTA_CALLS, quota_order, quota_status
+
+MAX_MILLI = 1_000_000_000
+"""The largest weight that masters take, in thousandths."""
+Do = Callable[[Context, HttpRequest, Json], None]
+
+
+class OperatorApi:
+    """Handles the calls of the operator API."""
+
+    def __init__(self, facts: Facts, orders: Orders, streams: EventStreams, sliced: SlicedReads) -> None:
+        self._facts = facts
+        self._orders = orders
+        self._streams = streams
+        self._sliced = sliced
+        self._reads: dict[str, OperatorReads] = {}
+        """By media type."""
+        self._simple: dict[str, Callable[[HttpRequest], Json]] = {
+            "GET_HEALTH": lambda _request: {"healthy": True},
+            "GET_VERSION": lambda _request: {"version_info": VERSION},
+            "GET_FLAGS": lambda request: {
+                "flags": [{"name": name, "value": value} for name, value in facts.flags(request).items()]
+            },
+            "GET_LOGGING_LEVEL": lambda _request: {"level": facts.verbosity.level},
+            "GET_MASTER": lambda request: facts.master_message(request.here),
+            "GET_WEIGHTS": lambda _request: weights_message(facts.state),
+            "GET_MAINTENANCE_STATUS": lambda _request: {"status": cluster_status_json(facts.state)},
+            "GET_MAINTENANCE_SCHEDULE": lambda _request: {"schedule": schedule_json(facts.state)},
+            "GET_QUOTA": lambda _request: {"status": quota_status(facts.state)},
+            "GET_OPERATIONS": self._get_operations,
+        }
+        self._do: dict[str, Do] = {
+            "GET_METRICS": self._get_metrics,
+            "SET_LOGGING_LEVEL": facts.verbosity.on_call,
+            "LIST_FILES": no_file,
+            "READ_FILE": no_file,
+            "SUBSCRIBE": self._subscribe,
+            "TEARDOWN": lambda ctx, request, call: self.tear_down(ctx, request, call["framework_id"]["value"]),
+            "MARK_AGENT_GONE": self._mark_agent_gone,
+            "UPDATE_WEIGHTS": lambda ctx, request, call: self.set_weights(ctx, request, call.get("weight_infos", ())),
+            **{kind: partial(self.change_hosts, kind) for kind in HOST_CALLS},
+            **{kind: partial(self.change_quotas, kind) for kind in QUOTA_CALLS},
+            **{kind: partial(self.change_resources, kind) for kind in OPERATOR_CALLS},
+        }
+
+    def on_request(self, ctx: Context, request: HttpRequest) -> None:
+        """Handle one call. Raises CallError if the call is refused."""
+        check_post(request)
+        call = READERS[request.headers["content-type"]]("master.Call", request.body)
+        kind = call["type"]
+        if kind in self._do:
+            self._facts.check_known()
+            self._do[kind](ctx, request, call.get(kind.lower(), {}))
+            return
+        media_type = accepted_kind(request)
+        if kind in (
+            "GET_OPERATIONS",
+            "GET_WEIGHTS",
+            "GET_QUOTA",
+            "GET_MAINTENANCE_STATUS",
+            "GET_MAINTENANCE_SCHEDULE",
+        ):
+            self._facts.check_known()
+        if kind in self._simple:
+            found = {"type": kind, kind.lower(): self._simple[kind](request)}
+            answer_data(ctx, request, WRITERS[media_type]("master.Response", found), media_type)
+            return
+        reads = self._reads_in(media_type)
+        if kind not in reads.calls:
+            raise CallError(501, "501 Not Implemented.")
+        self._facts.check_known()
+        self._sliced.answer(ctx, request, partial(reads.response, kind, request.principal), media_type)
+
+    def _reads_in(self, media_type: str) -> OperatorReads:
+        if media_type not in self._reads:
+            self._reads[media_type] = OperatorReads(self._facts.mirror, PartWriter(media_type))
+        return self._reads[media_type]
+
+    def _subscribe(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
+        reads = self._reads_in(accepted_kind(request))
+        exchange, principal = request.exchange, request.principal
+        self._sliced.run(
+            ctx,
+            request,
+            lambda ctx: self._streams.begin(ctx, exchange, principal, reads.writer, reads.state(principal)),
+            partial(self._streams.send_first, exchange),
+            partial(self._streams.fail, exchange),
+        )
+
+    def _get_metrics(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
+        media_type = accepted_kind(request)
+
+        def tell(ctx: Context, metrics: dict[str, float]) -> None:
+            found = {"metrics": [{"name": name, "value": value} for name, value in mesos_named(metrics).items()]}
+            response = WRITERS[media_type]("master.Response", {"type": "GET_METRICS", "get_metrics": found})
+            answer_data(ctx, request, response, media_type)
+
+        self._facts.measure(ctx, request.exchange, tell)
+
+    # -- what masters can do ----------------------------------------------------------------------------------------
+
+    def tear_down(self, ctx: Context, request: HttpRequest, framework_id: str) -> None:
+        """Remove a framework. Raises CallError if it is unknown, or the client is neither its owner nor an operator."""
+        known = self._facts.state.frameworks.get(FrameworkId(framework_id))
+        if known is None or known.row.unregistered_us:
+            raise CallError(400, "No framework found with specified ID")
+        if not self._facts.mirror.access.may(request.principal, "kill", known.row.info):
+            raise CallError(403, "403 Forbidden.")
+        ctx.log("torn_down_by_http", framework=framework_id, principal=request.principal)
+        self._orders.give(ctx, request, (Teardown(FrameworkId(framework_id)),))
+
+    def _mark_agent_gone(self, ctx: Context, request: HttpRequest, call: Json) -> None:
+        agent_id = AgentId(call["agent_id"]["value"])
+        if agent_id not in self._facts.state.agents:
+            raise CallError(404, f"Agent '{agent_id}' not found")
+        ctx.log("gone_by_http", agent=agent_id, principal=request.principal)
+        self._orders.give(ctx, request, (MarkAgentGone(OperationId(""), agent_id),))
+
+    def change_hosts(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
+        """Carry out one of HOST_CALLS. Raises CallError if it is invalid, or the client is not an operator."""
+        self._orders.give(ctx, request, (host_order(self._facts.state, kind, call),))
+
+    def change_quotas(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
+        """Carry out one of QUOTA_CALLS. Raises CallError if it is invalid, or the client is not an operator."""
+        self._orders.give(ctx, request, (quota_order(self._facts.state, kind, call),))
+
+    def set_weights(self, ctx: Context, request: HttpRequest, infos: Iterable[Json]) -> None:
+        """Set weights from mesos.v1.WeightInfo messages. Raises CallError, and sets none, if one is invalid."""
+        failed = "Failed to validate update weights request JSON"
+        orders = []
+        for info in infos:
+            role, weight = info.get("role", ""), info["weight"]
+            if problem := role_error(role):
+                raise CallError(400, f"{failed}: Invalid role '{role}': {problem}")
+            if not weight > 0:
+                text = f"Invalid weight '{weight:g}': Weights must be positive"
+                raise CallError(400, f"{failed} for role '{role}': {text}")
+            if not 1 <= weight * MILLI <= MAX_MILLI:
+                text = f"Invalid weight '{weight:g}': Weights must be from 0.001 to {MAX_MILLI // MILLI}"
+                raise CallError(400, f"{failed} for role '{role}': {text}")
+            orders.append(SetRoleWeight(OperationId(""), Role(role), round(weight * MILLI)))
+        self._orders.give(ctx, request, orders)
+
+    def change_resources(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
+        """Carry out one of OPERATOR_CALLS. Raises CallError if it is invalid."""
+        self._orders.give(ctx, request, (resource_order(self._facts.state, kind, call),), success=202)
+
+    def _get_operations(self, request: HttpRequest) -> Json:
+        states = (agent.row.resource_state for agent in self._facts.state.agents.values())
+        statuses = (one for state in states if state is not None for one in state.finished)
+        sees_all = self._facts.mirror.access.sees_all(request.principal)
+        return operations_message(one for one in statuses if sees_all or one.principal == request.principal)
+
+
+def no_file(_ctx: Context, _request: HttpRequest, _call: Json) -> None:
+    """Answer like a Mesos master that has no log file."""
+    raise CallError(404, "")

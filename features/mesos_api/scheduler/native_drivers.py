@@ -1,0 +1,108 @@
+"""Native drivers: `MesosSchedulerDriver` of C++, Java and Python 2, used by Marathon, Aurora, Chronos and Spark.
+
+A driver sends `POST /master/mesos.scheduler.Call` and receives messages at the address in its `Libprocess-From` header.
+Older drivers send one message type for each call instead (legacy_calls.py).
+Like a v1 framework, each driver is served by one actor (http_framework.py).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from ....actors.actor import Context
+from ....protocol.ids import Address
+from ....protocol.messages.gateway import FrameworkCall
+from ....protocol.messages.http import ClosePeer, HttpGone, HttpRequest, PeerGone
+from ....protocol.ownership import may_act_for
+from ...gateway.answers import answer
+from ...gateway.errors import CallError
+from ...gateway.routes import SCHEDULER, Route
+from ..conversion.translation import Json
+from ..encoding.calls import check_call
+from ..encoding.codec import read_protobuf
+from .admission import Admission
+from .http_framework import HttpFramework
+from .legacy_calls import LEGACY_CALLS
+from .subscription_rules import (
+    SubscribeRequest,
+    owner_of,
+    subscription_error,
+)
+from .voices import LIBPROCESS, MAX_PORT, DriverMessages
+
+CALL = "mesos.scheduler.Call"
+MAILBOX = "native-framework-"
+"""Prefix of the name of a driver's actor; the exchange of its first request follows."""
+PEER = re.compile(r"scheduler[\w()-]{0,100}@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})", re.ASCII)
+"""A driver's pid. Its name becomes the path of the gateway's requests, so a client must not choose it freely."""
+
+
+class NativeDrivers:
+    """Routes the calls of native drivers to their actors. `master` is as in SchedulerApi."""
+
+    def __init__(self, masters: Sequence[Address], master: Callable[[str], Json], admission: Admission) -> None:
+        self._admission = admission
+        self._masters = masters
+        self._master = master
+        #: driver -> its mailbox here
+        self._mailboxes: dict[str, Address] = {}
+        self.routes = {f"/{kind}": Route(partial(self.on_call, kind), SCHEDULER) for kind in (CALL, *LEGACY_CALLS)}
+
+    def on_call(self, kind: str, ctx: Context, request: HttpRequest) -> None:
+        """Handle a driver's message of type `kind`. Raises CallError if the call is malformed or not allowed."""
+        peer = request.headers.get("libprocess-from", "")
+        found = PEER.fullmatch(peer)
+        if found is None or found[1].strip("[]") != request.peer or not 0 < int(found[2]) <= MAX_PORT:
+            # Connecting to any other host would let clients send requests from inside the cluster's network.
+            raise CallError(
+                403, f"Libprocess-From: '{peer}' is not scheduler-ID@{request.peer}:PORT; set LIBPROCESS_IP"
+            )
+        mailbox = self._mailboxes.get(peer)
+        if mailbox is not None and not may_act_for(self._admission.subscribers[mailbox], request.principal):
+            raise CallError(403, f"Driver '{peer}' belongs to another principal than '{request.principal}'")
+        call = read_protobuf(kind, request.body)
+        if kind != CALL:
+            call = LEGACY_CALLS[kind](call)
+        check_call("scheduler.Call", call)
+        self._admission.charge(ctx, request)
+        if mailbox is not None:
+            if call["type"] == "UPDATE_FRAMEWORK":
+                self._admission.update(mailbox, call)
+            ctx.send(mailbox, FrameworkCall(call))
+        elif call["type"] == "SUBSCRIBE":
+            self._subscribe(ctx, request, peer, call)
+        else:
+            ctx.log("call_of_unknown_driver", peer=peer, type=call["type"])
+        answer(ctx, request, 202, "")
+
+    def _subscribe(self, ctx: Context, request: HttpRequest, peer: str, call: Json) -> None:
+        voice = DriverMessages(peer, f"master@{request.here}")
+        info = call["subscribe"]["framework_info"]
+        try:
+            whose = owner_of(info, request.principal)
+            problem = subscription_error(info, call["subscribe"])
+        except CallError as error:
+            whose, problem = request.principal, str(error)
+        if problem:
+            voice.say(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
+            return
+        call.setdefault("framework_id", info.get("id", {}))
+        wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), driver=peer)
+        name = f"{MAILBOX}{request.exchange}"
+        self._admission.subscribe(Address(f"/{name}"), request, call)
+        self._mailboxes[peer] = Address(f"/{name}")
+        ctx.spawn(name, lambda: HttpFramework(wanted, self._masters))
+
+    def on_peer_gone(self, ctx: Context, gone: PeerGone) -> None:
+        """Disconnect the framework of a driver whose connection has closed."""
+        mailbox = self._mailboxes.get(gone.peer) if gone.principal else self._mailboxes.pop(gone.peer, None)
+        if mailbox is not None and gone.principal in ("", self._admission.subscribers.get(mailbox)):
+            ctx.send(mailbox, HttpGone(0))
+
+    def forget(self, ctx: Context, mailbox: Address) -> None:
+        """Forget the driver whose actor has stopped, and close the connection to it."""
+        for peer in [peer for peer, known in self._mailboxes.items() if known == mailbox]:
+            del self._mailboxes[peer]
+            ctx.send(LIBPROCESS, ClosePeer(peer))

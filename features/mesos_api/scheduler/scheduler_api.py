@@ -1,0 +1,166 @@
+"""The scheduler API: `POST /api/v1/scheduler`. Checks, their order and their error texts are those of Mesos.
+
+Each subscription starts an actor (http_framework.py). Later calls are answered immediately and passed to that actor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from ....actors.actor import Context
+from ....protocol.ids import Address, FrameworkId, Principal
+from ....protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
+from ....protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from ...gateway.answers import HTTP, answer
+from ...gateway.errors import CallError
+from ..conversion.translation import Json, shown_uuid
+from ..encoding.media_types import READERS, accepted_kind, check_post
+from .admission import Admission
+from .http_framework import HttpFramework
+from .subscription_rules import (
+    SubscribeRequest,
+    check_owner,
+    owner_of,
+    subscription_error,
+    update_error,
+)
+from .voices import EventStream
+
+MAX_REMOVED = 1_000
+"""Limit on remembered ids of disconnected frameworks; the oldest is forgotten."""
+UUID_BYTES, UUID_VERSIONS = 16, range(1, 6)
+MAILBOX = "http-framework-"
+"""Prefix of the name of a subscription's actor; its exchange follows."""
+
+
+class Open(NamedTuple):
+    """A framework that is subscribed here."""
+
+    mailbox: Address
+    exchange: int
+    stream_id: str
+    principal: Principal
+    fixed: Json
+    """The fields of its FrameworkInfo that cannot change."""
+
+
+class SchedulerApi:
+    """Validates and routes scheduler calls. `master` returns the mesos.v1.MasterInfo for a local `host:port`."""
+
+    def __init__(self, masters: Sequence[Address], master: Callable[[str], Json], admission: Admission) -> None:
+        self._admission = admission
+        self._masters = masters
+        self._master = master
+        self._open: dict[FrameworkId, Open] = {}
+        #: frameworks that have disconnected from this gateway
+        self._away: dict[FrameworkId, None] = {}
+        self._mailboxes: dict[int, Address] = {}
+
+    def on_request(self, ctx: Context, request: HttpRequest) -> None:
+        """Handle one call. Raises CallError if the call is malformed or not allowed."""
+        check_post(request)
+        call = READERS[request.headers["content-type"]]("scheduler.Call", request.body)
+        if call["type"] == "SUBSCRIBE":
+            self._subscribe(ctx, request, call)
+            return
+        if call["type"].startswith("ACKNOWLEDGE"):
+            _check_acknowledgement(call[call["type"].lower()])
+        framework_id = FrameworkId(call["framework_id"]["value"])
+        known = self._open.get(framework_id)
+        if known is None and framework_id in self._away:
+            raise CallError(403, "Framework is not subscribed")
+        if known is None:
+            raise CallError(400, "Framework cannot be found")
+        check_owner(known.principal, request.principal)
+        stream_id = request.headers.get("mesos-stream-id")
+        if stream_id is None:
+            raise CallError(400, "All non-subscribe calls should include the 'Mesos-Stream-Id' header")
+        if stream_id != known.stream_id:
+            raise CallError(
+                400,
+                f"The stream ID '{stream_id}' included in this request didn't match the stream ID currently associated "
+                f"with framework ID {framework_id}",
+            )
+        self._admission.charge(ctx, request)
+        updates = call["type"] == "UPDATE_FRAMEWORK"
+        if updates and (problem := update_error(known.fixed, known.principal, framework_id, call["update_framework"])):
+            raise CallError(400, problem)
+        if updates:
+            self._admission.update(known.mailbox, call)
+        answer(ctx, request, 200 if updates else 202, "")
+        ctx.send(known.mailbox, FrameworkCall(call))
+
+    def _subscribe(self, ctx: Context, request: HttpRequest, call: Json) -> None:
+        kind = accepted_kind(request)
+        if "mesos-stream-id" in request.headers:
+            raise CallError(400, "Subscribe calls should not include the 'Mesos-Stream-Id' header")
+        info = call["subscribe"]["framework_info"]
+        here, inside = (one.get("value", "") for one in (call.get("framework_id", {}), info.get("id", {})))
+        if here != inside:
+            text = "'framework_id' differs from 'subscribe.framework_info.id'"
+            raise CallError(400, f"Failed to validate scheduler::Call: {text}")
+        whose = owner_of(info, request.principal)
+        stream_id = shown_uuid(ctx.rng.randbytes(16))
+        problem = subscription_error(info, call["subscribe"])
+        voice = EventStream(request.exchange, kind, stream_id)
+        if problem:
+            voice.begin(ctx)
+            voice.say(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
+            return
+        is_known = not here or here in self._open or here in self._away
+        wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), stream_id, is_known)
+        name = f"{MAILBOX}{request.exchange}"
+        self._admission.charge(ctx, request)
+        self._admission.subscribe(Address(f"/{name}"), request, call)
+        self._mailboxes[request.exchange] = Address(f"/{name}")
+        ctx.spawn(name, lambda: HttpFramework(wanted, self._masters))
+
+    # -- subscriptions' actors --------------------------------------------------------------------------------------
+
+    def on_opened(self, _ctx: Context, sender: Address, message: FrameworkOpened) -> None:
+        self._away.pop(message.framework_id, None)
+        self._open[message.framework_id] = Open(
+            sender,
+            message.exchange,
+            message.stream_id,
+            message.principal,
+            {"user": message.user, "checkpoint": message.checkpoint},
+        )
+
+    def on_over(self, _ctx: Context, sender: Address, message: FrameworkOver) -> None:
+        if sender.startswith(f"/{MAILBOX}"):
+            self._mailboxes.pop(int(sender.removeprefix(f"/{MAILBOX}")), None)
+        known = self._open.get(message.framework_id)
+        if known is None or known.mailbox != sender:
+            return
+        del self._open[message.framework_id]
+        if not message.removed:
+            self._away[message.framework_id] = None
+            if len(self._away) > MAX_REMOVED:
+                del self._away[next(iter(self._away))]
+
+    def on_failed(self, ctx: Context, name: str) -> None:
+        """Close the stream of a subscription whose actor has failed, so that the client resubscribes."""
+        if not name.startswith(MAILBOX):
+            return
+        exchange = int(name.removeprefix(MAILBOX))
+        if self._mailboxes.pop(exchange, None) is not None:
+            streams = any(known.exchange == exchange for known in self._open.values())
+            ctx.send(HTTP, HttpChunks(exchange, last=True) if streams else HttpResponse(exchange, 503))
+        for framework_id in [one for one, known in self._open.items() if known.exchange == exchange]:
+            del self._open[framework_id]
+
+    def on_gone(self, ctx: Context, gone: HttpGone) -> None:
+        """Notify a subscription's actor that its client has disconnected."""
+        mailbox = self._mailboxes.pop(gone.exchange, None)
+        if mailbox is not None:
+            ctx.send(mailbox, gone)
+
+
+def _check_acknowledgement(payload: Json) -> None:
+    uuid = payload["uuid"]
+    if len(uuid) != UUID_BYTES or uuid[6] >> 4 not in UUID_VERSIONS:
+        raise CallError(400, "Failed to validate scheduler::Call: Not a valid UUID")
+    if "agent_id" not in payload:
+        raise CallError(400, "Failed to validate scheduler::Call: Expecting 'agent_id' to be present")

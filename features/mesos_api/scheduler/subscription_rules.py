@@ -1,0 +1,106 @@
+"""Validation of the FrameworkInfo in SUBSCRIBE and UPDATE_FRAMEWORK calls, with Apache Mesos' error texts."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import NamedTuple
+
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Principal, id_error, role_error
+from ....protocol.messages.bounds import MAX_FEW
+from ....protocol.ownership import may_act_for
+from ....protocol.validation.rules import framework_error
+from ...gateway.errors import CallError
+from ..conversion.translation import Json, capabilities_of, framework_info
+from .offer_constraints import OfferConstraints
+from .voices import Voice
+
+MAX_FAILOVER_TIMEOUT_S = 1e9
+"""The longest failover timeout, about 32 years (Mesos: 292 years, 64 bits of nanoseconds)."""
+
+
+class SubscribeRequest(NamedTuple):
+    """A validated SUBSCRIBE call, with its principal and the channel for its events."""
+
+    exchange: int
+    """Identifies the subscription within the gateway."""
+    call: Json
+    principal: Principal
+    voice: Voice
+    master: Json
+    """The mesos.v1.MasterInfo of this gateway."""
+    stream_id: str = ""
+    is_known: bool = False
+    """Whether the framework is new or was served by this gateway. If not, its earlier tasks get no TASK_STARTING."""
+    driver: str = ""
+    """The pid of a native driver; empty for a client of the v1 API."""
+
+    @property
+    def yields(self) -> bool:
+        """Whether another connected scheduler stays. A driver sets `force` only until it has first registered."""
+        return bool(self.driver) and not self.call["subscribe"].get("force", False)
+
+
+def check_owner(owner: Principal, principal: Principal, prefix: str = "") -> None:
+    """Raise CallError, whose text starts with `prefix`, unless `principal` may act for `owner`."""
+    if not may_act_for(owner, principal):
+        text = f"Authenticated principal '{principal}' does not match principal '{owner}' set in `FrameworkInfo`"
+        raise CallError(400, prefix + text)
+
+
+def owner_of(info: Json, principal: Principal) -> Principal:
+    """Return the framework's owner. Raises CallError if `principal` may not act for the principal in `info`."""
+    named = Principal(info.get("principal", ""))
+    if named:
+        check_owner(named, principal, "Failed to validate scheduler::Call: ")
+    return named or principal
+
+
+def subscription_error(info: Json, subscribe: Json) -> str:
+    """Return the text of the ERROR event with which Mesos refuses this subscription; empty if it is valid."""
+    multi_role = capabilities_of(info).multi_role
+    if multi_role and "role" in info:
+        return "'FrameworkInfo.role' must not be set when the framework is MULTI_ROLE capable"
+    if not multi_role and info.get("roles"):
+        return "'FrameworkInfo.roles' must not be set when the framework is not MULTI_ROLE capable"
+    roles = info.get("roles", []) if multi_role else [info.get("role", "*")]
+    if max(len(roles), len(subscribe.get("suppressed_roles", ()))) > MAX_FEW:
+        return f"A framework may have at most {MAX_FEW} roles"
+    repeated = sorted(role for role, count in Counter(roles).items() if count > 1)
+    if repeated:
+        return f"'FrameworkInfo.roles' contains duplicate items: {{ {', '.join(repeated)} }}"
+    for role in roles:
+        if problem := role_error(role):
+            return f"'FrameworkInfo.role' is not a valid role: {problem}"
+    for role in subscribe.get("suppressed_roles", ()):
+        if role not in roles:
+            return f"Suppressed role '{role}' is not contained in the list of roles"
+    if not info.get("failover_timeout", 0.0) <= MAX_FAILOVER_TIMEOUT_S:
+        return f"The framework failover_timeout ({info['failover_timeout']:g}) is invalid"
+    framework_id = info.get("id", {}).get("value", "")
+    if framework_id and id_error(framework_id):
+        return f"'{framework_id}' contains invalid characters"
+    try:
+        OfferConstraints(subscribe, roles)
+    except InvalidInput as error:
+        return f"Offer constraints are not valid: {error}"
+    return framework_error(framework_info(info, ""), (), Principal("")) or ""
+
+
+def update_error(before: Json, owner: Principal, framework_id: str, update: Json) -> str:
+    """Return why the UPDATE_FRAMEWORK payload `update` is refused; empty if it is valid."""
+    info = update["framework_info"]
+    if info.get("id", {}).get("value") != framework_id:
+        return "Failed to validate scheduler::Call: 'framework_id' differs from 'update_framework.framework_info.id'"
+    if problem := subscription_error(info, update):
+        return f"Supplied FrameworkInfo is not valid: {problem}"
+    if (info.get("principal") or owner) != owner:
+        return "FrameworkInfo update is not valid: Changing framework's principal is not allowed."
+    for name in ("user", "checkpoint"):
+        old, new = (one[name] if name == "user" else str(one.get(name, False)).lower() for one in (before, info))
+        if old != new:
+            return (
+                f"FrameworkInfo update is not valid: Updating 'FrameworkInfo.{name}' is unsupported; attempted to "
+                f"update from '{old}' to '{new}'"
+            )
+    return ""

@@ -1,0 +1,122 @@
+"""Event channels to a framework: the v1 API's event stream, and messages to Mesos' native driver.
+
+The native driver (`MesosSchedulerDriver`) uses libprocess: each side sends HTTP requests whose path names the receiver
+and the message type, and whose body is protobuf.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from ....actors.actor import Context
+from ....protocol.ids import local
+from ....protocol.messages.http import ClosePeer, HttpChunks, HttpResponse, PeerMessage
+from ...gateway.answers import HTTP
+from ..conversion.translation import Json
+from ..encoding.codec import record, write_protobuf
+from ..encoding.media_types import WRITERS
+
+LIBPROCESS = local("libprocess")
+"""The port that sends to native drivers."""
+MAX_PORT = 65_535
+AWAY = "slave(1)@0.0.0.0:1"
+"""Placeholder pid of an agent that was never offered to this driver. Drivers only acknowledge updates with a pid."""
+
+
+class Voice(Protocol):
+    """A channel that delivers mesos.v1.scheduler.Event messages to a framework."""
+
+    def begin(self, ctx: Context) -> None:
+        """Open the channel, before the first event."""
+
+    def say(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
+        """Send `events`; `last` closes the channel."""
+
+
+class EventStream:
+    """The streamed response to SUBSCRIBE. `kind` is the media type of its events."""
+
+    def __init__(self, exchange: int, kind: str, stream_id: str) -> None:
+        self._exchange = exchange
+        self._kind = kind
+        self._stream_id = stream_id
+
+    def begin(self, ctx: Context) -> None:
+        headers = (("Mesos-Stream-Id", self._stream_id), ("Content-Type", self._kind))
+        ctx.send(HTTP, HttpResponse(self._exchange, 200, headers, more=True))
+
+    def say(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
+        write = WRITERS[self._kind]
+        chunks = tuple(record(write("scheduler.Event", event)) for event in events)
+        ctx.send(HTTP, HttpChunks(self._exchange, chunks, last))
+
+
+class DriverMessages:
+    """Messages to the native driver `peer`, `<name>@<ip>:<port>`, from `here`, `master@<ip>:<port>`."""
+
+    def __init__(self, peer: str, here: str) -> None:
+        self._peer = peer
+        self._here = here
+        self._framework_id: Json = {}
+        #: pid of each offered agent, by agent id
+        self._pids: dict[str, str] = {}
+
+    def begin(self, ctx: Context) -> None:
+        """Do nothing: the connection is opened by the first message."""
+
+    def say(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
+        for event in events:
+            found = self._message(event)
+            if found is not None:
+                name = f"mesos.internal.{found[0]}"
+                ctx.send(LIBPROCESS, PeerMessage(self._peer, self._here, name, write_protobuf(name, found[1])))
+        if last:
+            ctx.send(LIBPROCESS, ClosePeer(self._peer))
+
+    def _message(self, event: Json) -> tuple[str, Json] | None:
+        """Return the type and body of the equivalent driver message; None if there is none, as for HEARTBEAT."""
+        kind = event["type"]
+        told = event.get(kind.lower(), {})
+        match kind:
+            case "SUBSCRIBED":
+                self._framework_id = told["framework_id"]
+                registered = {"framework_id": told["framework_id"], "master_info": told["master_info"]}
+                return "FrameworkRegisteredMessage", registered
+            case "OFFERS":
+                pids = [_pid(offer) for offer in told["offers"]]
+                self._pids.update(zip((offer["agent_id"]["value"] for offer in told["offers"]), pids, strict=True))
+                return "ResourceOffersMessage", {"offers": told["offers"], "pids": pids}
+            case "RESCIND":
+                return "RescindResourceOfferMessage", told
+            case "UPDATE":
+                return "StatusUpdateMessage", self._update(told["status"])
+            case "MESSAGE":
+                return "ExecutorToFrameworkMessage", told | {"framework_id": self._framework_id}
+            case "FAILURE" if "executor_id" in told:
+                return "ExitedExecutorMessage", told | {"framework_id": self._framework_id}
+            case "FAILURE":
+                return "LostSlaveMessage", told
+            case "ERROR":
+                return "FrameworkErrorMessage", told
+            case _:
+                return None
+
+    def _update(self, status: Json) -> Json:
+        """Return a StatusUpdateMessage. Without a uuid it has no agent and no pid, and is not acknowledged."""
+        update = {
+            "framework_id": self._framework_id,
+            "status": status,
+            "timestamp": status["timestamp"],
+            "latest_state": status["state"],
+        }
+        if "uuid" not in status:
+            return {"update": update}
+        update |= {name: status[name] for name in ("uuid", "agent_id", "executor_id")}
+        return {"update": update, "pid": self._pids.get(status["agent_id"]["value"], AWAY)}
+
+
+def _pid(offer: Json) -> str:
+    """Return the pid of the offer's agent, to which the driver sends messages for executors."""
+    address = offer["url"]["address"]
+    return f"slave(1)@{address['ip']}:{address['port']}"

@@ -1,0 +1,140 @@
+"""The page's actions. Each becomes one order, which the leader authorizes and audits as the reader's own.
+
+    POST /page/action    {"do": "scale", "id": FRAMEWORK_ID, "instances": 3}
+
+`rights` only tells the browser which buttons to show.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated, Literal
+
+import msgspec
+
+from ...actors.actor import Context
+from ...protocol.ids import AgentId, FrameworkId, OperationId, TaskId
+from ...protocol.messages.bounds import MAX_ID_CHARS
+from ...protocol.messages.clients import Instruct, KillByOperator, Order
+from ...protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
+from ...protocol.messages.http import HttpRequest
+from ...protocol.messages.scheduler import Teardown
+from ..gateway.answers import JSON, WrongMethod
+from ..gateway.errors import CallError
+from ..gateway.mirroring.mirror import Mirror
+from ..gateway.orders import Orders, status_of
+
+MAX_BODY_BYTES = 16 << 10
+MAX_DEADLINE_S = 365 * 24 * 3600
+MAX_INSTANCES = 1 << 31
+"""Only so that the number can be encoded. The service's scheduler applies the real limit."""
+NOT_FOUND = ("unknown-agent", "unknown-task", "removed")
+"""The leader's reasons that mean 404. It says `removed` also of a framework that it never knew."""
+_UNSET = OperationId("")
+"""`Orders` gives each order its id."""
+
+_Text = Annotated[str, msgspec.Meta(max_length=MAX_ID_CHARS)]
+
+
+class Action(msgspec.Struct, forbid_unknown_fields=True):
+    """The body of a request."""
+
+    do: Literal[
+        "kill", "cancel", "teardown", "scale", "restart", "retry", "rollback", "remove",
+        "trigger", "suspend", "resume", "cordon", "drain", "uncordon",
+    ]  # fmt: skip
+    id: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_ID_CHARS)]
+    """The agent or the framework."""
+    task: _Text | None = None
+    instances: Annotated[int, msgspec.Meta(ge=0, le=MAX_INSTANCES)] | None = None
+    version: int | None = None
+    """Of a rollback: the version that the reader saw. A second rollback would return to the bad version."""
+    reason: _Text = ""
+    deadline_s: Annotated[int, msgspec.Meta(ge=0, le=MAX_DEADLINE_S)] = 0
+
+
+_REQUIRED = {"kill": "task", "cancel": "task", "scale": "instances", "rollback": "version"}
+
+
+class Actions:
+    """Passes actions to `orders`. With None, the page is read-only."""
+
+    def __init__(self, mirror: Mirror, orders: Orders | None) -> None:
+        self._mirror = mirror
+        self._orders = orders
+
+    def rights(self, principal: str) -> dict[str, object]:
+        """Return the reader's `name` in the audit log, and whether it may act on its `own` work, on all work that it
+        sees (`kill`), and on `hosts`."""
+        master, access = self._mirror.state.master, self._mirror.access
+        if self._orders is None or master is None or master.access is None:  # None: an older leader does not tell
+            return {"name": "", "own": False, "kill": False, "hosts": False}
+        name = self._mirror.principal if self._mirror.question.as_client else principal
+        return {"name": name, "own": True, "kill": access.has(name, "kill"), "hosts": access.has(name, "hosts")}
+
+    def on_request(self, ctx: Context, request: HttpRequest) -> None:
+        """Send the order; `Orders` responds with the leader's answer. Raises CallError for an invalid request."""
+        if request.method != "POST":
+            raise WrongMethod(request.method, "POST")
+        # Another site can send this type only after a CORS preflight, which no route allows. That also covers
+        # browsers whose Origin and Sec-Fetch-Site headers a proxy has removed.
+        if request.headers.get("content-type") != JSON:
+            raise CallError(415, f"Content-Type: an action must be sent as {JSON}")
+        if self._orders is None:
+            raise CallError(403, "This page was started with --read-only")
+        action = _parsed(request.body)
+        if action.do == "rollback":
+            self._check_version(action)
+        self._orders.give(ctx, request, [order_of(action)], status_of=partial(self._status_of, action))
+
+    def _status_of(self, action: Action, reason: str) -> int:
+        """The leader says `unavailable` of every scheduler that it cannot reach, whether or not the job exists."""
+        is_gone = reason == "unavailable" and isinstance(order_of(action), Instruct) and self._is_unknown(action)
+        return 404 if is_gone or reason in NOT_FOUND else status_of(reason)
+
+    def _is_unknown(self, action: Action) -> bool:
+        known = self._mirror.state.frameworks.get(FrameworkId(action.id))
+        return self._mirror.whole and (known is None or bool(known.row.unregistered_us))
+
+    def _check_version(self, action: Action) -> None:
+        if self._is_unknown(action):
+            raise CallError(404, f"There is no service {action.id}")
+        known = self._mirror.state.frameworks.get(FrameworkId(action.id))
+        progress = None if known is None else known.row.progress
+        if progress is None:
+            raise CallError(409, f"The version of {action.id} is not known now, so nothing was done; try again")
+        if progress.version != action.version:
+            text = f"The service is now at version {progress.version} and not {action.version}, so nothing was done"
+            raise CallError(409, text)
+
+
+def _parsed(body: bytes) -> Action:
+    if len(body) > MAX_BODY_BYTES:
+        raise CallError(413, f"The action has {len(body)} bytes; at most {MAX_BODY_BYTES} are read")
+    try:
+        action = msgspec.json.decode(body, type=Action)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise CallError(400, f"The action is invalid: {error}") from None
+    if (field := _REQUIRED.get(action.do)) and getattr(action, field) is None:
+        raise CallError(400, f"{field}: is missing, and {action.do} needs it")
+    return action
+
+
+def order_of(action: Action) -> Order:
+    """Return the order that the command line sends for the same purpose."""
+    agent_id, framework_id = AgentId(action.id), FrameworkId(action.id)
+    match action.do:
+        case "cordon":
+            return CordonAgent(_UNSET, agent_id, action.reason)
+        case "drain":
+            return CordonAgent(_UNSET, agent_id, action.reason, Drain(action.deadline_s * 1_000))
+        case "uncordon":
+            return UncordonAgent(_UNSET, agent_id)
+        case "kill":
+            return KillByOperator(_UNSET, TaskId(action.task or ""), framework_id)
+        case "teardown":
+            return Teardown(framework_id, _UNSET, "failed: torn down")
+        case _:
+            names = {"cancel": ("task",), "scale": ("instances",)}.get(action.do, ())
+            fields = {name: getattr(action, name) for name in names}
+            return Instruct(_UNSET, framework_id, msgspec.json.encode({"do": action.do, **fields}))

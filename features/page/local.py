@@ -1,0 +1,65 @@
+"""The actor of `mesos-actor page`: the web page alone, on a mirror of what the user's key may see."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from ...actors.actor import Actor, Context, anybody, handles
+from ...actors.composition import Composition
+from ...protocol.ids import Address, Node
+from ...protocol.messages.base import Message
+from ...protocol.messages.http import HttpGone, HttpRequest
+from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
+from ...protocol.senders import Sender
+from ..gateway import routes
+from ..gateway.answers import answer
+from ..gateway.mirroring.feed import Feed
+from ..gateway.mirroring.mirror import Mirror
+from ..gateway.orders import Orders
+from .server import Page
+
+
+class PageServer(Actor):
+    """Spawn it as `gateway`, in a process with the port `http`. That port must give the user's requests a principal
+    that sees everything: the leader and the agents filter and authorize by the process's key."""
+
+    def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
+        self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False)
+        self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
+        self.page = Page(self.feed, None if read_only else self.orders, files, files_are_open=True)
+        self.refusal = ""
+        """Why the leader last refused to be watched."""
+        parts = (self, self.feed, self.orders, self.page, self.page.polls)
+        self._parts = Composition(parts, {**self.guards, Sender.ASKED: anybody})
+
+    def on_start(self, ctx: Context) -> None:
+        self.feed.start(ctx)
+        self.page.start(ctx)
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        self._parts.on_message(ctx, sender, message)
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        self._parts.on_timer(ctx, name)
+
+    def on_link_lost(self, ctx: Context, node: Node) -> None:
+        self.feed.link_lost(ctx, node)
+
+    @handles(HttpRequest, sender=Sender.PORT)
+    def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
+        route = routes.find(self.page.routes, request.path, "/master")
+        if route is not None and route.realm and not request.principal:
+            # Not 401, for which a browser would ask for a password.
+            answer(ctx, request, 403, "Open the address that `mesos-actor page` printed; it has this session's token.")
+        else:
+            routes.dispatch(ctx, self.page.routes, request, "/master")
+
+    @handles(HttpGone, sender=Sender.PORT)
+    def on_gone(self, _ctx: Context, _sender: Address, message: HttpGone) -> None:
+        self.page.gone(message.exchange)
+
+    @handles(Refused, sender=Sender.ASKED)
+    def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
+        if not (self.page.refused(ctx, sender, message) or self.orders.refused(ctx, message)):
+            self.refusal = self.refusal if message.reason in ASK_ELSEWHERE else message.text
+            self.feed.refused(ctx, sender, message)

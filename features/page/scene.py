@@ -1,0 +1,50 @@
+"""What a view is built from: the mirrored state as one principal may see it, and the page's own tables."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from ...protocol.messages.events import ROLE_EVENT_KINDS
+from .polls import Polls
+from .sight import Sight
+from .tiles import Tiles
+from .usage import Usage
+
+Row = dict[str, Any]
+Parts = dict[str, Any]
+"""The name of a server-sent event -> its data."""
+Query = Mapping[str, str]
+
+DEFAULT_ROWS, MAX_ROWS = 200, 5_000
+"""Rows of a list in one view, unless the parameter `limit` asks for more; and the most that it may ask for."""
+
+
+@dataclass(slots=True)
+class Scene:
+    """The input of one view. The view adds the rows that it looks at to `scanned`, which paces it."""
+
+    sight: Sight
+    tiles: Tiles
+    usage: Usage
+    polls: Polls
+    now_us: int
+    scanned: int = 0
+
+    def visible(self, rows: list[Row]) -> Iterator[Row]:
+        """Yield the problems or events that name no framework, or one that may be seen."""
+        self.scanned += len(rows)
+        if self.sight.key:  # not all roles are visible
+            rows = [row for row in rows if row.get("kind") not in ROLE_EVENT_KINDS]
+        return (row for row in rows if not row.get("framework_id") or self.sight.sees(row["framework_id"]))
+
+
+def number(query: Query, name: str, default: int, most: int) -> int:
+    """Return a parameter as a whole number up to `most`; `default` if it is missing or is none."""
+    text = query.get(name, "")
+    return min(most, int(text)) if text.isascii() and text.isdigit() else default
+
+
+def limit_of(query: Query) -> int:
+    return number(query, "limit", DEFAULT_ROWS, MAX_ROWS)

@@ -1,0 +1,360 @@
+"""The page's routes and streams. Each open page has one stream of server-sent events.
+
+    GET /page/FILE                              the page's own files
+    GET /page/stream?view=NAME&…&hosts=CURSOR   `hosts`, `summary`, `rights`, `clock`, `output`, and the view's parts
+    GET /page/view?view=NAME&…                  the view's parts once, as one JSON object
+    POST /page/action                           see `actions`
+
+A part is sent when it has changed. Equal views are built and encoded once for all pages that may see the same.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+import msgspec
+
+from ...actors.actor import SECOND_US, Context, handles
+from ...actors.composition import timer
+from ...protocol.ids import Address
+from ...protocol.messages.containers import FileData
+from ...protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
+from ...protocol.messages.scheduler import Refused
+from ...protocol.senders import Sender
+from ..gateway import routes
+from ..gateway.answers import HTTP, JSON, WrongMethod, answer
+from ..gateway.errors import CallError
+from ..gateway.mirroring.feed import Feed
+from ..gateway.orders import Orders
+from .actions import Actions
+from .budget import Budget
+from .output import OutputReader
+from .polls import PREFIX, Polls
+from .scene import Parts, Scene
+from .sight import Sight
+from .tiles import Tiles
+from .usage import SAMPLE_US, Usage
+from .views import VIEWS, summary
+
+TICK_US = 250_000
+"""Interval at which changed hosts are sent."""
+MAX_STREAMS, MAX_STREAMS_PER_PRINCIPAL = 1_000, 200
+MAX_QUERY_CHARS = 2_000
+ROWS_PER_TILE, ROWS_PER_REQUEST = 10, 1_000
+"""The cost of encoding a tile anew, and of the tick that a request causes, in scanned rows."""
+ROWS_PER_READ, BYTES_PER_ROW = 100, 64
+"""The cost of reading a task's output, and of encoding that or a view. These count only among several teams."""
+SENT_BYTES_PER_ROW, ROWS_PER_STREAM = 256, 30
+"""Likewise, the cost of sending a view, and of an open page in a tick."""
+MAX_TEAM_BYTES = 32 << 20
+"""Among several teams, a team whose open views take more than this gets no further one."""
+VIEW_ROWS_PER_S = 25_000
+"""A view that scans more rows than this is rebuilt less often than once a second."""
+MEDIA_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
+HEADERS = (
+    ("Cache-Control", "no-store"),
+    (
+        "Content-Security-Policy",
+        "default-src 'self'; style-src 'self' 'unsafe-inline'; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("Referrer-Policy", "no-referrer"),
+    ("X-Content-Type-Options", "nosniff"),
+)
+_STREAM = (("Content-Type", "text/event-stream"), ("X-Accel-Buffering", "no"), *HEADERS)
+
+ViewKey = tuple[str, tuple[tuple[str, str], ...]]
+"""(who looks, the view's name and parameters)"""
+
+
+@dataclass(slots=True)
+class _Stream:
+    principal: str
+    query: dict[str, str]
+    cursor: str
+    """The state of the tiles that the browser has."""
+    once: bool
+    sent: dict[str, bytes] = field(default_factory=dict)
+    """The digest of each part that the browser has. The parts themselves could take gigabytes."""
+    output: OutputReader | None = None
+
+
+class _Part:
+    """Encoded JSON and its digest, which is computed once for all streams."""
+
+    __slots__ = ("data", "digest")
+
+    def __init__(self, value: object) -> None:
+        self.data = msgspec.json.encode(value)
+        self.digest = hashlib.blake2b(self.data, digest_size=16).digest()
+
+
+_TOO_LARGE = {"view": _Part({"failure": "The open pages of your team are too large together. Close some."})}
+
+
+@dataclass(slots=True)
+class _Built:
+    """A view's encoded parts, and when they are out of date."""
+
+    parts: dict[str, _Part] = field(default_factory=dict)
+    due_us: int = 0
+    task_number: int = -1
+    """In the view of a task: its number in the mirror."""
+    team: str = ""
+    """Among several teams, the one that has paid for it."""
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(len(part.data) for part in self.parts.values())
+
+
+def event(name: str, data: bytes) -> bytes:
+    """Frame JSON as a server-sent event. Encoded JSON has no line breaks."""
+    return b"event: %b\ndata: %b\n\n" % (name.encode(), data)
+
+
+class Page:
+    """Serves `files` (path -> content) and the streams. The actor calls `start`, `gone` and `refused`, and composes
+    both this part and `polls`. With `files_are_open`, only the cluster's data needs credentials. Without `orders`,
+    the page is read-only."""
+
+    def __init__(
+        self, feed: Feed, orders: Orders | None, files: Mapping[str, bytes], files_are_open: bool = False
+    ) -> None:
+        self._actions = Actions(feed.mirror, orders)
+        self.polls = Polls(feed, self._wake)
+        self.streams: dict[int, _Stream] = {}
+        self._feed = feed
+        self._files = files
+        self._tiles, self._usage = Tiles(), Usage()
+        self._built: dict[ViewKey, _Built] = {}
+        self._budget, self._ticked_us = Budget(), 0
+        self._sending = Budget()
+        """Separate, so that building views cannot keep them from being sent."""
+        self._led_us = 0
+        """When the mirror last had a leader."""
+        self.routes = {
+            "": routes.Route(self._on_root, "", of_master=False),
+            "/page": routes.Route(self._on_file, "" if files_are_open else routes.READONLY),
+            "/page/stream": routes.Route(self._on_stream),
+            "/page/view": routes.Route(self._on_stream),
+            "/page/action": routes.Route(self._actions.on_request, routes.READWRITE),
+        }
+        if not files:
+            self.routes = {}
+
+    def start(self, ctx: Context) -> None:
+        if self._files:
+            ctx.set_timer("page-sample", SECOND_US)
+
+    # -- requests
+
+    def _on_root(self, ctx: Context, request: HttpRequest) -> None:
+        answer(ctx, request, 302, "", (("Location", "page/"),))
+
+    def _on_file(self, ctx: Context, request: HttpRequest) -> None:
+        if request.method not in ("GET", "HEAD"):
+            raise WrongMethod(request.method, "GET")
+        _, slash, name = request.path.partition("/page/")
+        name = name or "index.html"
+        if not slash:
+            self._on_root(ctx, request)
+        elif name not in self._files:
+            answer(ctx, request, 404)
+        else:
+            kind = MEDIA_TYPES.get(name.rpartition(".")[2], "text/plain")
+            headers = (("Content-Type", f"{kind}; charset=utf-8"), *HEADERS)
+            ctx.send(HTTP, HttpResponse(request.exchange, 200, headers, self._files[name]))
+
+    def _on_stream(self, ctx: Context, request: HttpRequest) -> None:
+        """Only note the request. The work is done by the timer, within the limits that all pages share."""
+        if request.method != "GET":
+            raise WrongMethod(request.method, "GET")
+        if len(request.query) > MAX_QUERY_CHARS:
+            raise CallError(400, f"The query has {len(request.query)} characters; at most {MAX_QUERY_CHARS} are read")
+        query = routes.query_of(request)
+        if query.get("view") not in VIEWS:
+            raise CallError(400, f"view: {query.get('view')!r} is not one of {', '.join(VIEWS)}")
+        home_of = self._feed.mirror.access.home_of
+        own = Counter(home_of(stream.principal) for stream in self.streams.values())[home_of(request.principal)]
+        if len(self.streams) >= MAX_STREAMS or own >= MAX_STREAMS_PER_PRINCIPAL:
+            raise CallError(503, f"{len(self.streams)} pages are open, {own} of them yours or your team's; close one")
+        once = request.path.rstrip("/").endswith("/view")
+        if once and not self._feed.mirror.whole:
+            raise CallError(503, "No leading master has answered yet")
+        cursor = query.pop("hosts", "")
+        self.streams[request.exchange] = _Stream(request.principal, query, cursor, once)
+        if not once:
+            ctx.send(HTTP, HttpResponse(request.exchange, 200, _STREAM, more=True))
+        if len(self.streams) == 1 or self._budget.allows(home_of(request.principal), ctx.now_us):
+            more = ROWS_PER_STREAM * own if self._feed.mirror.access.timed_team(request.principal) else 0
+            self._budget.spend(home_of(request.principal), ROWS_PER_REQUEST + more, ctx.now_us)
+            self._wake(ctx)
+
+    def _wake(self, ctx: Context) -> None:
+        ctx.set_timer("page", 0)
+
+    def gone(self, exchange: int) -> None:
+        """Forget the stream of a browser that has disconnected."""
+        self.streams.pop(exchange, None)
+
+    # -- answers of agents and masters
+
+    @handles(FileData, sender=Sender.ASKED)
+    def on_file_data(self, ctx: Context, sender: Address, message: FileData) -> None:
+        number = message.operation_id.removeprefix(PREFIX).partition("-")[0]
+        stream = self.streams.get(int(number)) if number.isascii() and number.isdigit() else None
+        if stream is None or stream.output is None:
+            return
+        team, data = self._feed.mirror.access.timed_team(stream.principal), b""
+        if team and not self._budget.allows(team, ctx.now_us):  # many reads may have begun while it did
+            stream.output.drop(message)
+        elif piece := stream.output.take(sender, message):
+            data = msgspec.json.encode(piece)
+            ctx.send(HTTP, HttpChunks(int(number), (event("output", data),)))
+        if team:
+            self._budget.spend(team, ROWS_PER_READ + (len(message.data) + len(data)) // BYTES_PER_ROW, ctx.now_us)
+
+    def refused(self, ctx: Context, sender: Address, message: Refused) -> bool:
+        """Handle a refusal and return whether it concerns the page. A refused poll is repeated in its time."""
+        if not message.operation_id.startswith(PREFIX):
+            return False
+        self.on_file_data(ctx, sender, FileData(message.operation_id, 0, 0, error=message.text))
+        return True
+
+    # -- time
+
+    @timer("page-sample")
+    def sample(self, ctx: Context, _rest: str) -> None:
+        """Record the use by role, also while no page is open."""
+        if self._feed.mirror.whole and self._feed.leader:
+            self._tiles.refresh(self._feed.mirror.state, ctx.now_us)
+            self._led_us = ctx.now_us
+            self._usage.sample(ctx.now_us, self._feed.mirror.state, self._tiles)
+        ctx.set_timer("page-sample", SAMPLE_US if self._feed.mirror.whole else SECOND_US)
+
+    @timer("page")
+    def tick(self, ctx: Context, _rest: str) -> None:
+        """Send every stream what has changed for it."""
+        if not self.streams:
+            self._built.clear()
+            return
+        ctx.set_timer("page", TICK_US)
+        mirror = self._feed.mirror
+        self.polls.ask(ctx, any(stream.query["view"] == "masters" for stream in self.streams.values()))
+        is_second = ctx.now_us // SECOND_US != self._ticked_us // SECOND_US
+        self._ticked_us = ctx.now_us
+        if mirror.whole:
+            self._tiles.refresh(mirror.state, ctx.now_us)
+            self._build(ctx)
+        self._led_us = ctx.now_us if self._feed.leader else self._led_us
+        clock = event("clock", msgspec.json.encode({"now_us": ctx.now_us, "led_us": self._led_us}))
+        hosts: dict[tuple[str, str], bytes] = {}
+        for exchange, stream in list(self.streams.items()):
+            if stream.once:
+                self._answer_once(ctx, exchange, stream)
+                continue
+            chunks = [clock] if is_second or not stream.sent else []
+            chunks += self._news(ctx, exchange, stream, hosts) if mirror.whole else ()
+            if chunks:
+                ctx.send(HTTP, HttpChunks(exchange, tuple(chunks)))
+
+    def _sight(self, stream: _Stream) -> Sight:
+        return Sight(self._feed.mirror.state, stream.principal)
+
+    def _keys(self, stream: _Stream) -> tuple[ViewKey, ViewKey]:
+        who = self._sight(stream).key
+        return (who, ()), (who, tuple(sorted(stream.query.items())))
+
+    def _build(self, ctx: Context) -> None:
+        """Rebuild the summaries and views that are due, the longest waiting first, as far as the budget allows."""
+        readers: dict[ViewKey, list[_Stream]] = {}
+        for stream in self.streams.values():
+            for key in self._keys(stream):
+                readers.setdefault(key, []).append(stream)
+        self._built = {key: self._built.get(key) or _Built() for key in readers}
+        kept_bytes = Counter[str]()
+        for built in self._built.values():
+            kept_bytes[built.team] += built.size_bytes
+        for key, built in sorted(self._built.items(), key=lambda pair: pair[1].due_us):
+            payers = (one for one in readers[key] if not key[1] or self._allows(ctx, self._budget, one))
+            if built.due_us > ctx.now_us or (payer := next(payers, None)) is None:
+                continue
+            kept_bytes[built.team] -= built.size_bytes
+            built.team = self._feed.mirror.access.timed_team(payer.principal)
+            if key[1] and built.team and kept_bytes[built.team] > MAX_TEAM_BYTES:
+                built.parts, built.due_us, built.task_number = _TOO_LARGE, ctx.now_us + SECOND_US, -1
+            else:
+                self._rebuild(ctx, built, payer, is_view=bool(key[1]))
+            kept_bytes[built.team] += built.size_bytes
+
+    def _rebuild(self, ctx: Context, built: _Built, payer: _Stream, is_view: bool) -> None:
+        state = self._feed.mirror.state
+        scene = Scene(self._sight(payer), self._tiles, self._usage, self.polls, ctx.now_us)
+        parts = _view(ctx, scene, payer.query) if is_view else summary(scene)
+        built.parts = {name: _Part(part) for name, part in parts.items()}
+        built.task_number = (parts.get("view", {}).get("task") or {}).get("number", -1)
+        pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
+        # Until the leader has answered the poll, cheap views are built again at once.
+        built.due_us = ctx.now_us + pause_us - (0 if self.polls.is_fresh(ctx.now_us) else SECOND_US)
+        more = built.size_bytes // BYTES_PER_ROW + len(state.frameworks) * is_view if built.team else 0
+        self._budget.spend(state.access.home_of(payer.principal), scene.scanned + more, ctx.now_us)
+
+    def _allows(self, ctx: Context, budget: Budget, stream: _Stream) -> bool:
+        access = self._feed.mirror.access
+        team = access.timed_team(stream.principal)
+        is_turn_over = bool(team) and budget.is_turn_over(team, ctx.now_us)
+        return not is_turn_over and budget.allows(access.home_of(stream.principal), ctx.now_us)
+
+    def _pay_for_sending(self, ctx: Context, stream: _Stream, size_bytes: int) -> bool:
+        """Return whether the stream may be sent this much now, and if so count it."""
+        if team := self._feed.mirror.access.timed_team(stream.principal):
+            if not self._allows(ctx, self._sending, stream):
+                return False
+            self._sending.spend(team, size_bytes // SENT_BYTES_PER_ROW, ctx.now_us)
+        return True
+
+    def _answer_once(self, ctx: Context, exchange: int, stream: _Stream) -> None:
+        built = self._built[self._keys(stream)[1]]
+        if built.parts and self._pay_for_sending(ctx, stream, built.size_bytes):
+            del self.streams[exchange]
+            body = msgspec.json.encode({name: msgspec.Raw(part.data) for name, part in built.parts.items()})
+            ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", JSON), *HEADERS), body))
+
+    def _news(self, ctx: Context, exchange: int, stream: _Stream, hosts: dict[tuple[str, str], bytes]) -> list[bytes]:
+        """Return the events that the stream lacks. `hosts` shares the encoded tiles among the streams of one tick."""
+        sight, chunks, team = self._sight(stream), [], self._feed.mirror.access.home_of(stream.principal)
+        cursor = self._tiles.cursor(sight)
+        if stream.cursor != cursor:
+            if (sight.key, stream.cursor) not in hosts and self._budget.allows(team, ctx.now_us):
+                data, count = self._tiles.since(stream.cursor, sight)
+                hosts[sight.key, stream.cursor] = event("hosts", data)
+                self._budget.spend(team, count * (ROWS_PER_TILE if sight.key else 1), ctx.now_us)
+            if (sight.key, stream.cursor) in hosts:
+                chunks.append(hosts[sight.key, stream.cursor])
+                stream.cursor = cursor
+        rights = {"rights": _Part(self._actions.rights(stream.principal))}
+        for parts in (rights, *(self._built[key].parts for key in self._keys(stream))):
+            for name, part in parts.items():
+                if stream.sent.get(name) != part.digest and self._pay_for_sending(ctx, stream, len(part.data)):
+                    stream.sent[name] = part.digest
+                    chunks.append(event(name, part.data))
+        task = sight.state.tasks.get(self._built[self._keys(stream)[1]].task_number)
+        # A new leader numbers the tasks anew, so the number of the last view can be another task's.
+        if task is not None and (task.framework_id, task.task_id) == (stream.query["id"], stream.query["task"]):
+            stream.output = stream.output or OutputReader(f"{PREFIX}{exchange}")
+            may_ask = not sight.state.access.timed_team(stream.principal) or self._budget.allows(team, ctx.now_us)
+            if may_ask and (notice := stream.output.ask(ctx, sight, task)):
+                chunks.append(event("output", msgspec.json.encode(notice)))
+        return chunks
+
+
+def _view(ctx: Context, scene: Scene, query: dict[str, str]) -> Parts:
+    """Build a view. A bug in one is logged and shown: the gateway's exit would disconnect its frameworks."""
+    try:
+        return VIEWS[query["view"]](scene, query)
+    except Exception as error:  # noqa: BLE001
+        ctx.warn("page_view_failed", view=query["view"], kind=type(error).__name__, text=str(error))
+        return {"view": {"failure": "This view has failed. The log of the page's server has the reason."}}

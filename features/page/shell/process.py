@@ -1,0 +1,63 @@
+"""Serves the web page on this host's loopback with the user's own key, for clusters whose masters serve no HTTP."""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import secrets
+import time
+from collections.abc import Callable, Mapping, Sequence
+
+from ....protocol.errors import Unavailable
+from ....protocol.ids import Address, Principal
+from ....protocol.ownership import LOCAL
+from ....runtime.logs import Log
+from ....runtime.loop import Runtime
+from ....runtime.supervisor import Supervisor
+from ....transport.security import Keys
+from ....transport.transport import Deliver, LinkLost
+from ....transport.zmq import ZmqTransport
+from ...gateway.shell.http_server import HttpServer
+from ..local import PageServer
+from .files import page_files
+
+LOOPBACK = "127.0.0.1"
+TOKEN_BYTES = 24
+POLL_S = 0.02
+
+
+async def serve(
+    masters: Sequence[Address],
+    keys: Keys | None,
+    port: int,
+    timeout_s: float,
+    on_ready: Callable[[str], None],
+    read_only: bool = False,
+) -> None:
+    """Serve until cancelled. `on_ready` gets the page's address once the leader has answered; `port` 0 is any free one.
+
+    The address has a random token, without which no data is served and no action taken: other users of this host can
+    reach loopback too, and so can other web sites through the user's browser. Raises ConfigError if the port is taken,
+    Unavailable if no leader answers within `timeout_s`.
+    """
+    token = secrets.token_urlsafe(TOKEN_BYTES)
+
+    def authenticate(headers: Mapping[str, str], _connection: object) -> Principal:
+        given = headers.get("authorization", "").encode(errors="replace")
+        return LOCAL if hmac.compare_digest(given, f"Bearer {token}".encode()) else Principal("")
+
+    def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
+        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost)
+
+    actor, server = PageServer(masters, page_files(), read_only), HttpServer(LOOPBACK, port, authenticate)
+    runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))
+    runtime.add_port("http", server)
+    runtime.spawn("gateway", lambda: actor, restart="permanent")
+    async with runtime:
+        deadline_s = time.monotonic() + timeout_s
+        while not actor.feed.leader:
+            if time.monotonic() > deadline_s:
+                raise Unavailable(f"the leading master does not send its state: {actor.refusal or 'no answer'}")
+            await asyncio.sleep(POLL_S)
+        on_ready(f"http://{LOOPBACK}:{server.port}/page/?token={token}")
+        await runtime.wait()

@@ -1,0 +1,46 @@
+"""What one principal may see of the mirrored state. Every view asks here before it names a framework or a role."""
+
+from __future__ import annotations
+
+from ...protocol.ids import AgentId, FrameworkId
+from ...protocol.messages.watching import HIDDEN
+from ..gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
+
+OTHERS = ""
+"""The role under which the use of all hidden roles is summed."""
+
+
+class Sight:
+    """A principal's view of `state`, valid until the state changes."""
+
+    def __init__(self, state: MirroredState, principal: str) -> None:
+        self.state = state
+        self.principal = principal
+        self._sees_all = state.access.sees_all(principal)
+        self.key = "" if self._sees_all else f"{state.access.digest} {principal}"
+        """Equal for all who see the same."""
+
+    def sees(self, framework_id: str) -> bool:
+        """Whether the framework is visible. One that the mirror no longer has is visible to those who see all."""
+        if self._sees_all:
+            return framework_id != HIDDEN
+        known = self.state.frameworks.get(FrameworkId(framework_id))
+        return known is not None and self.state.access.may_see(self.principal, known.row.info)
+
+    def frameworks(self) -> list[MirroredFramework]:
+        """The visible frameworks, oldest first."""
+        return [one for name, one in self.state.frameworks.items() if self.sees(name)]
+
+    def role(self, role: str) -> str:
+        """Return `role` if it is visible, and otherwise OTHERS."""
+        return role if self._sees_all or self.state.access.may_see_role(self.principal, role) else OTHERS
+
+    def name_of(self, framework_id: str) -> str:
+        """The name of a visible framework; its id if the mirror no longer has it."""
+        known = self.state.frameworks.get(FrameworkId(framework_id))
+        return framework_id if known is None else known.row.info.name
+
+    def host_of(self, agent_id: str) -> str:
+        """The agent's host name; its id if the mirror no longer has it."""
+        known = self.state.agents.get(AgentId(agent_id))
+        return agent_id if known is None else known.row.info.hostname

@@ -1,0 +1,202 @@
+"""Tiles: one short row for each host, and the sums of their use by role and by framework.
+
+The mirror clears an agent's `made` when the agent changes, so a refresh recomputes only those tiles.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from ...protocol.ids import AgentId, id_number
+from ...protocol.messages.watching import HIDDEN, AgentRow
+from ...protocol.resources.bundle import MILLI, Resources
+from ...protocol.task_state import TERMINAL
+from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
+from .sight import OTHERS, Sight
+
+KINDS = ("cpus", "mem", "gpus")
+"""The resources that tiles and charts show."""
+MAX_ATTRIBUTE_CHARS = 200
+_INDEX = {name: index for index, name in enumerate(KINDS)}
+_MARK = "page"
+
+Load = list[int]
+"""Thousandths of each of KINDS, and then the number of tasks."""
+
+
+@dataclass(slots=True)
+class Tile:
+    """One host. `version` is that of the refresh that last changed it."""
+
+    row: AgentRow
+    loads: dict[tuple[str, str], Load]
+    """(framework, role) -> what its tasks and executors hold here."""
+    version: int
+    encoded: dict[str, msgspec.Raw] = field(default_factory=dict)
+    """The tile as those who see everything get it."""
+
+
+def load_of(resources: Resources) -> Load:
+    """Return the KINDS of `resources`, with a task count of 0."""
+    load = [0, 0, 0, 0]
+    _add_resources(load, resources)
+    return load
+
+
+def _add_resources(load: Load, resources: Resources) -> None:
+    for entry in resources.entries:
+        if (index := _INDEX.get(entry.name)) is not None:
+            load[index] += entry.scalar
+
+
+def add(sums: dict[str, Load], key: str, load: Load, sign: int = 1) -> None:
+    """Add `load` to `sums[key]`, or subtract it. A sum that becomes zero is removed."""
+    a, b, c, d = sums.get(key) or (0, 0, 0, 0)
+    sums[key] = new = [a + sign * load[0], b + sign * load[1], c + sign * load[2], d + sign * load[3]]
+    if not any(new):
+        del sums[key]
+
+
+def amounts(load: Load) -> list[float]:
+    """Return the KINDS of a load in whole units (mem in MiB)."""
+    return [one // MILLI if one % MILLI == 0 else one / MILLI for one in load[:3]]
+
+
+def by_role(loads: Iterable[tuple[str, Load]], sight: Sight) -> dict[str, Load]:
+    """Sum loads by the role under which they may be shown."""
+    sums: dict[str, Load] = {}
+    for role, load in loads:
+        shown = sight.role(role)
+        if shown in sums:
+            add(sums, shown, load)
+        else:
+            sums[shown] = load
+    return sums
+
+
+def host_state(row: AgentRow) -> str:
+    """One word: `active`, `unhealthy`, `disconnected`, `unreachable`, `gone`, `cordoned`, `draining` or `drained`."""
+    if row.state in ("unreachable", "gone"):
+        return row.state
+    if row.drained:
+        return "drained"
+    if row.state != "active":
+        return "disconnected"
+    if any(condition.blocks_launches for condition in row.conditions):
+        return "unhealthy"
+    if row.cordon is not None:
+        return "cordoned" if row.cordon.drain is None else "draining"
+    return "active" if row.ready else "draining"  # its machine is down for maintenance
+
+
+class Tiles:
+    """The tiles of all agents that are not gone."""
+
+    def __init__(self) -> None:
+        self.tiles: dict[AgentId, Tile] = {}
+        self.roles: dict[str, Load] = {}
+        self.frameworks: dict[str, Load] = {}
+        self.capacity: dict[str, Load] = {}
+        """`host_state` -> the resources of such hosts, and their number."""
+        self._epoch = 0
+        """Changes when a tile is removed, so that browsers get all tiles again."""
+        self._version = 0
+
+    def refresh(self, state: MirroredState, now_us: int) -> None:
+        """Recompute the tiles of the agents that have changed."""
+        version = self._version + 1
+        changed = [agent for agent in state.agents.values() if _MARK not in agent.made]
+        for agent in changed:
+            agent.made[_MARK] = True
+            self._update(agent, version, now_us)
+        if "page" not in state.census:  # the mirror clears it when an agent is added, changed or dropped
+            state.census["page"] = True
+            for agent_id in [one for one in self.tiles if one not in state.agents]:
+                self._count(self.tiles.pop(agent_id), -1)
+                self._epoch = now_us
+        self._epoch = self._epoch or now_us
+
+    def _update(self, agent: MirroredAgent, version: int, now_us: int) -> None:
+        row, loads = agent.row, _loads(agent)
+        before = self.tiles.get(row.agent_id)
+        if before is not None:
+            if before.loads == loads and before.row == row:
+                return
+            self._count(before, -1, before.row is not row)
+        if row.state != "gone":
+            self.tiles[row.agent_id] = tile = Tile(row, loads, version)
+            self._count(tile, 1, before is None or before.row is not row)
+            self._version = version
+        elif before is not None:
+            del self.tiles[row.agent_id]
+            self._epoch = now_us
+
+    def _count(self, tile: Tile, sign: int, with_capacity: bool = True) -> None:
+        for (framework_id, role), load in tile.loads.items():
+            add(self.roles, role, load, sign)
+            add(self.frameworks, framework_id, load, sign)
+        if with_capacity:
+            add(self.capacity, host_state(tile.row), [*load_of(tile.row.info.resources)[:3], 1], sign)
+
+    def connected_capacity(self) -> Load:
+        """The resources of the hosts that are not unreachable, and their number."""
+        loads = [load for state, load in self.capacity.items() if state != "unreachable"]
+        return [sum(load[index] for load in loads) for index in range(4)]
+
+    def cursor(self, sight: Sight) -> str:
+        """Names the present tiles as `sight` shows them."""
+        who = sight.key and hashlib.blake2b(sight.key.encode(), digest_size=6).hexdigest()
+        return f"{self._epoch}{who}.{self._version}"
+
+    def since(self, cursor: str, sight: Sight) -> tuple[bytes, int]:
+        """Encode and count the tiles that changed since `cursor`; all, with `whole` set, if the cursor does not fit.
+
+        A tile is `[number, host name, state, attributes, capacity, tasks, [[role, *KINDS], …]]`.
+        """
+        now = self.cursor(sight)
+        epoch, _, version = cursor.partition(".")
+        whole = epoch != now.partition(".")[0] or not (version.isascii() and version.isdigit())
+        after = 0 if whole else int(version)
+        rows = [_encoded(tile, sight) for tile in self.tiles.values() if tile.version > after]
+        return msgspec.json.encode({"cursor": now, "whole": whole, "rows": rows}), len(rows)
+
+
+def _loads(agent: MirroredAgent) -> dict[tuple[str, str], Load]:
+    loads: dict[tuple[str, str], Load] = {}
+    for task in agent.tasks.values():
+        if task.state not in TERMINAL:
+            load = loads.setdefault((task.framework_id, task.role), [0, 0, 0, 0])
+            _add_resources(load, task.resources)
+            load[3] += 1
+    for executor in agent.executors.values():
+        _add_resources(loads.setdefault((executor.framework_id, executor.role), [0, 0, 0, 0]), executor.resources)
+    if agent.usage is not None:
+        used = load_of(agent.usage.used)[:3]
+        others = [max(0, amount - sum(load[at] for load in loads.values())) for at, amount in enumerate(used)]
+        others.append(max(0, agent.usage.task_count - len(agent.tasks)))
+        if any(others):
+            loads[HIDDEN, OTHERS] = others
+    return loads
+
+
+def _encoded(tile: Tile, sight: Sight) -> Any:
+    if sight.key in tile.encoded:
+        return tile.encoded[sight.key]
+    info, roles = tile.row.info, by_role(((role, load) for (_, role), load in tile.loads.items()), sight)
+    row = (
+        id_number(tile.row.agent_id),
+        info.hostname,
+        host_state(tile.row),
+        " ".join(map(str, info.attributes))[:MAX_ATTRIBUTE_CHARS],
+        amounts(load_of(info.resources)),
+        sum(load[3] for load in roles.values()),
+        [(role, *amounts(load)) for role, load in sorted(roles.items())],
+    )
+    if not sight.key:
+        tile.encoded[sight.key] = msgspec.Raw(msgspec.json.encode(row))
+    return row

@@ -1,0 +1,10 @@
+"""Users' own actors: `mesos_actor.Actor`, the calls to it, its durable state and its supervision (docs/actors.md).
+
+    program (`client`) ── spawn, locate ──▶ `supervisor`, a job; its `directory` is stored in the registry
+         │ calls, over the lane                   ▲ commits, leases
+         ▼                                        │
+    `caller` ─────────▶ `mailbox` ─▶ `incarnation` in a `worker`: one start of the user's class, with its `state`
+
+`api` and `cluster` have the public classes, `codec` the types of messages, and `frames` all that travels. The same
+modules run in one process and across hosts (features/user_actors/shell), and in the simulator.
+"""

@@ -1,0 +1,277 @@
+"""The classes that an actor's author uses: `Actor`, `Ref` and `Group`. The guide is docs/actors.md."""
+
+from __future__ import annotations
+
+import hashlib
+import random
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator
+from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
+
+import msgspec
+
+from ...protocol.errors import InvalidInput, LocalError
+from .errors import ActorError
+from .frames import MAX_NAME_CHARS, Name
+
+A = TypeVar("A", bound="Actor")
+P = ParamSpec("P")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+Handler = Callable[..., Any] | str
+
+
+class Answer(Protocol[R_co]):
+    """The future result of `ask`. On a real cluster, outside actors, it is a `concurrent.futures.Future`."""
+
+    def result(self, timeout: float | None = None) -> R_co:
+        """Wait for the result, or raise the call's ActorError. Raises TimeoutError after `timeout` seconds, while the
+        call goes on. Inside an actor, use `await` instead."""
+        ...
+
+    def done(self) -> bool: ...
+    def __await__(self) -> Generator[Any, None, R_co]: ...
+
+
+class Sender(Protocol):
+    """The program or actor that holds a reference and makes its calls."""
+
+    def ask(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Answer[Any]: ...
+    def tell(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None: ...
+
+
+class Ref(Generic[A]):
+    """The address of an actor. It stays valid when the actor restarts or moves, and can be sent and persisted.
+
+    The calls of one program or actor to one actor start in the order in which they were made.
+    """
+
+    __slots__ = ("_sender", "name", "retry", "timeout_s")
+
+    def __init__(self, name: str, sender: Sender, retry: bool = False, timeout_s: float | None = None) -> None:
+        self.name = name
+        self.retry = retry
+        self.timeout_s = timeout_s
+        self._sender = sender
+
+    @overload
+    def ask(
+        self, handler: Callable[Concatenate[A, P], Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Answer[R]: ...
+    @overload
+    def ask(self, handler: Callable[Concatenate[A, P], R], /, *args: P.args, **kwargs: P.kwargs) -> Answer[R]: ...
+    @overload
+    def ask(self, handler: str, /, *args: Any, **kwargs: Any) -> Answer[Any]: ...
+    def ask(self, handler: Handler, /, *args: Any, **kwargs: Any) -> Answer[Any]:
+        """Call a handler, such as `Counter.add` or "add", and return its future result.
+
+        Raises InvalidInput for arguments that cannot be encoded or exceed 8 MiB.
+        """
+        return self._sender.ask(self, handler, args, kwargs)
+
+    @overload
+    def tell(self, handler: Callable[Concatenate[A, P], Any], /, *args: P.args, **kwargs: P.kwargs) -> None: ...
+    @overload
+    def tell(self, handler: str, /, *args: Any, **kwargs: Any) -> None: ...
+    def tell(self, handler: Handler, /, *args: Any, **kwargs: Any) -> None:
+        """Like `ask`, without a result. A failure goes to the sender's `on_dead_letter`."""
+        self._sender.tell(self, handler, args, kwargs)
+
+    def options(self, *, retry: bool | None = None, timeout_s: float | None = None) -> Ref[A]:
+        """Return a reference whose calls have these options. They are not sent along with the reference.
+
+        `retry`: if the actor is lost during a call, send the call again to its next incarnation. The handler may then
+        run twice, but what it persists takes effect once. `timeout_s`: end a call with an ActorError after this time.
+        """
+        if timeout_s is not None and not timeout_s > 0:
+            raise InvalidInput(f"timeout_s: {timeout_s!r} is not a time; give a positive number of seconds")
+        return Ref(self.name, self._sender, self.retry if retry is None else retry, timeout_s or self.timeout_s)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Ref) and other.name == self.name
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"{self!r} cannot be pickled")
+
+    def __copy__(self) -> Self:
+        return self
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        return self
+
+    def __hash__(self) -> int:
+        return hash(self.name)
+
+    def __repr__(self) -> str:
+        return f"Ref({self.name!r})"
+
+
+class Group(Generic[A]):
+    """The references of a group's members, in the order of their spawning. It can be sent and persisted."""
+
+    __slots__ = ("members",)
+
+    def __init__(self, members: Iterable[Ref[A]]) -> None:
+        self.members = tuple(members)
+
+    @overload
+    def ask_all(
+        self, handler: Callable[Concatenate[A, P], Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> list[Answer[R]]: ...
+    @overload
+    def ask_all(
+        self, handler: Callable[Concatenate[A, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> list[Answer[R]]: ...
+    def ask_all(self, handler: Callable[..., Any], /, *args: Any, **kwargs: Any) -> list[Answer[Any]]:
+        """Ask every member, and return the future results in the members' order."""
+        return [member.ask(handler, *args, **kwargs) for member in self.members]
+
+    def tell_all(self, handler: Callable[Concatenate[A, P], Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Tell every member."""
+        for member in self.members:
+            member.tell(handler, *args, **kwargs)
+
+    def member_for(self, key: str) -> Ref[A]:
+        """Return the member that is responsible for `key`: the same in every process (rendezvous hashing)."""
+        return max(self.members, key=lambda one: hashlib.blake2b(f"{one.name}/{key}".encode(), digest_size=8).digest())
+
+    def options(self, *, retry: bool | None = None, timeout_s: float | None = None) -> Group[A]:
+        """Return a group whose members have these options; see `Ref.options`."""
+        return Group(member.options(retry=retry, timeout_s=timeout_s) for member in self.members)
+
+    def __getitem__(self, index: int) -> Ref[A]:
+        return self.members[index]
+
+    def __iter__(self) -> Iterator[Ref[A]]:
+        return iter(self.members)
+
+    def __len__(self) -> int:
+        return len(self.members)
+
+    def __repr__(self) -> str:
+        return f"Group({[member.name for member in self.members]})"
+
+
+class DeadLetter(msgspec.Struct, frozen=True):
+    """A `tell` that has failed. The class of `error` says whether its handler has run."""
+
+    to: str
+    handler: str
+    error: ActorError
+
+    def __str__(self) -> str:
+        return f"tell {self.handler} to {self.to}: {type(self.error).__name__}: {self.error}"
+
+
+class ActorServices(Sender, Protocol):
+    """What an incarnation provides to its actor; see the methods of `Actor` with the same names."""
+
+    name: str
+    now_s: float
+    rng: random.Random
+
+    def persist(self, key: str, value: Any) -> None: ...
+    def persisted(self, key: str, default: Any, kind: Any) -> Any: ...
+    def persisted_keys(self, prefix: str) -> list[str]: ...
+    def set_timer(self, name: str, delay_s: float | None) -> None: ...
+    def sleep(self, delay_s: float) -> Awaitable[None]: ...
+    def run_blocking(self, call: Callable[[], Any]) -> Awaitable[Any]: ...
+    def stop(self) -> None: ...
+    def log(self, text: str) -> None: ...
+
+
+class Actor:
+    """The base class of your own actors. Each public method that does not start with `on_` is a handler.
+
+    Handlers run one at a time. An `async def` handler lets others run at each `await`. The code between two such points
+    is a **turn**. A turn's writes are committed together, and its result and messages leave only after that commit. A
+    turn that raises has none of these effects. Handlers must not block, or use the system's clock and randomness.
+    """
+
+    _services: ActorServices
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        if taken := sorted(name for name in vars(cls) if name in vars(Actor) and not name.startswith(("_", "on_"))):
+            raise LocalError(f"{cls.__name__}.{taken[0]}: mesos_actor.Actor has this name already; choose another")
+
+    # -- callbacks; each may be `async def` ---------------------------------------------------------------------------
+
+    def on_start(self) -> Awaitable[None] | None:
+        """Called after `__init__` in every incarnation. Calls wait until it has returned."""
+        return None
+
+    def on_timer(self, name: str) -> Awaitable[None] | None:
+        """Called when a timer of `set_timer` is due."""
+        return None
+
+    def on_dead_letter(self, letter: DeadLetter) -> Awaitable[None] | None:
+        """Called when a `tell` of this incarnation has failed. The default writes a line to the task's stderr."""
+        self._services.log(str(letter))
+        return None
+
+    # -- services, also available in `__init__` -----------------------------------------------------------------------
+
+    @property
+    def ref(self) -> Ref[Self]:
+        """This actor's own address."""
+        return Ref(self._services.name, self._services)
+
+    @property
+    def now_s(self) -> float:
+        """Seconds since 1970 on this host's clock; constant during a turn."""
+        return self._services.now_s
+
+    @property
+    def rng(self) -> random.Random:
+        """A random number generator that is reproducible in a simulation."""
+        return self._services.rng
+
+    def ref_to(self, name: str) -> Ref[Any]:
+        """Return the address of the actor `name`. Calls to it fail with NotDelivered while there is no such actor."""
+        return Ref(checked_name("name", name), self._services)
+
+    def persist(self, key: str, value: Any) -> None:
+        """Store a copy of `value` under `key` for all later incarnations, on any host. None deletes the key.
+
+        Raises InvalidInput if the value cannot be encoded, or the key, value or whole state exceeds its limit.
+        """
+        self._services.persist(key, value)
+
+    def persisted(self, key: str, default: Any = None, type: Any = Any) -> Any:
+        """Return a copy of the value under `key`, decoded as `type`, or `default`. Raises InvalidInput if it has
+        another type. Without a `type`, a dataclass returns as a dict, and a tuple or set as a list."""
+        return self._services.persisted(key, default, type)
+
+    def persisted_keys(self, prefix: str = "") -> list[str]:
+        """Return the persisted keys that start with `prefix`, sorted."""
+        return self._services.persisted_keys(prefix)
+
+    def set_timer(self, name: str, delay_s: float) -> None:
+        """Schedule `on_timer(name)`, replacing an earlier timer of this name. Timers end with their incarnation."""
+        self._services.set_timer(name, delay_s)
+
+    def cancel_timer(self, name: str) -> None:
+        """Cancel the timer `name`, if it is set."""
+        self._services.set_timer(name, None)
+
+    def sleep(self, delay_s: float) -> Awaitable[None]:
+        """Return an awaitable that completes after `delay_s` seconds."""
+        return self._services.sleep(delay_s)
+
+    def run_blocking(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
+        """Run `function` in a thread, after this turn's commit. Await its result or exception. The function may block
+        and start processes, but must not use the actor or a reference."""
+        return self._services.run_blocking(lambda: function(*args, **kwargs))
+
+    def stop(self) -> None:
+        """End this incarnation normally after the current turn. Only a `permanent` actor is then restarted."""
+        self._services.stop()
+
+
+def checked_name(field: str, name: str) -> str:
+    """Return `name`. Raises InvalidInput if no actor, group or namespace can have it."""
+    try:
+        return str(msgspec.convert(name, Name))
+    except msgspec.ValidationError:
+        fix = f"use 1 to {MAX_NAME_CHARS} letters, digits and _ . : @ -"
+        raise InvalidInput(f"{field}: {name!r} is not a name; {fix}") from None

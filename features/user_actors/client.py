@@ -1,0 +1,272 @@
+"""The part of a program that speaks with the supervisor and with actors."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+import msgspec
+
+from ...actors.actor import SECOND_US, Context, handles
+from ...actors.callbacks import CallbackActor, CallbackHost, Callbacks
+from ...actors.leader_search import LeaderSearch
+from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
+from ...protocol.ids import Address, FrameworkId, Node, OperationId, node_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import Instruct
+from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Posted, Refused
+from ...protocol.senders import Sender
+from ..jobs.hosting.submission import Submission
+from .caller import IDLE_S, TICK_S, Call, Caller
+from .directory import OWNER_TIMEOUT_S
+from .frames import REPLIES, LaneAddress, Locate, Location, Order
+from .supervisor import ActorSupervisor, NamespaceSpec
+
+HEARTBEAT_S = OWNER_TIMEOUT_S / 12
+ANSWER_US = SECOND_US
+"""After this time without an answer, the next master is asked."""
+RETRY_US = 50_000
+"""The delay after a master has said that it, or the supervisor, is not ready. It grows to 8 times this."""
+SUBMIT_AGAIN_US = 2 * SECOND_US
+"""A supervisor that is unavailable this long may have ended, so its job is submitted again."""
+LOOKUP_S = 3.0
+
+OnAnswer = Callable[[list[Location] | MesosActorError], None]
+
+
+class ClientHost(Protocol):
+    """What a `Client` needs from its process."""
+
+    @property
+    def now_s(self) -> float: ...
+    def set_timer(self, name: str, delay_s: float) -> None: ...
+    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None: ...
+
+
+class Dialer(Protocol):
+    """A program's links to workers, and its log."""
+
+    def send(self, address: LaneAddress, frame: bytes) -> None: ...
+    def hang_up(self, address: LaneAddress) -> None: ...
+    def log(self, text: str) -> None: ...
+
+
+class Client:
+    """Makes the calls and orders of the program `identity`, and shows the supervisor that the program is alive."""
+
+    def __init__(self, identity: str, host: ClientHost, dialer: Dialer) -> None:
+        self.caller = Caller(identity, self)
+        self.send, self.hang_up, self.log = dialer.send, dialer.hang_up, dialer.log
+        self._identity = identity
+        self._host = host
+        self._is_ticking = self._is_beating = False
+
+    def submit(self, calls: deque[Call]) -> None:
+        """Send the calls in `calls`, to which another thread may append."""
+        now_s = self._host.now_s
+        for _ in range(len(calls)):
+            self.caller.submit(calls.popleft(), now_s)
+        self._flush()
+
+    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
+        """Give an order to the supervisor."""
+        self._host.order(order, timeout_s, on_answer)
+        if not self._is_beating:
+            self._is_beating = True
+            self._host.set_timer("heartbeat", HEARTBEAT_S)
+
+    def on_reply(self, frame: bytes) -> None:
+        try:
+            reply = REPLIES.decode(frame)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            self.log(f"an actor's frame is malformed: {error}")
+        else:
+            self.caller.on_reply(reply, len(frame), self._host.now_s)
+            self._flush()
+
+    def on_timer(self, name: str) -> None:
+        if name == "heartbeat":
+            self._host.set_timer(name, HEARTBEAT_S)
+            self._host.order(Locate((), self._identity), HEARTBEAT_S, lambda _: None)
+            return
+        self._is_ticking = False
+        self.caller.on_tick(self._host.now_s)
+        self._flush()
+        if not self._is_ticking:
+            self._host.set_timer("tick", IDLE_S)
+
+    def look_up(self, number: int, names: tuple[str, ...]) -> None:
+        self._host.order(Locate(names), LOOKUP_S, partial(self._on_found, number))
+
+    def _on_found(self, number: int, answer: list[Location] | MesosActorError) -> None:
+        if isinstance(answer, list):
+            self.caller.on_found(number, answer, self._host.now_s)
+            self._flush()
+        elif not isinstance(answer, Unavailable):  # otherwise the caller asks again
+            self.caller.close(self._host.now_s, str(answer))
+
+    def _flush(self) -> None:
+        self.caller.flush(self._host.now_s)
+        if not self._is_ticking and self.caller.is_busy:
+            self._is_ticking = True
+            self._host.set_timer("tick", TICK_S)
+
+
+class ClientCallbacks(Callbacks):
+    """Runs a `Client` under a `ClientActor`. Other threads `post` functions that take the client."""
+
+    _slow_callback_s = 5.0
+
+    def __init__(self, identity: str, dialer: Dialer) -> None:
+        self.client = Client(identity, self, dialer)
+
+    def on_posted(self, value: Any) -> None:
+        value(self.client)
+
+    def on_timer(self, name: str) -> None:
+        self.client.on_timer(name)
+
+    def on_answer(self, on_answer: OnAnswer, answer: list[Location] | MesosActorError) -> None:
+        on_answer(answer)
+
+    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
+        driver = self._acting()
+        assert isinstance(driver, ClientActor)
+        driver.order(driver.ctx, order, timeout_s, on_answer)
+
+
+@dataclass(slots=True)
+class _Pending:
+    data: bytes
+    deadline_us: int
+    on_answer: OnAnswer
+
+
+class ClientActor(CallbackActor):
+    """Carries a client's orders to the supervisor through the leading master, and submits the supervisor's job."""
+
+    def __init__(
+        self, author: ClientCallbacks, masters: Sequence[Address], spec: NamespaceSpec, host: CallbackHost | None = None
+    ) -> None:
+        super().__init__(author, host)
+        self._search = LeaderSearch(masters)
+        self._spec = spec
+        self._job = FrameworkId("")
+        self._pending: dict[OperationId, _Pending] = {}
+        #: The id of the submission in progress, and since when the supervisor is unavailable.
+        self._submission, self._unavailable_us = OperationId(""), 0
+        #: When the orders are sent again; 0: there are none.
+        self._repeat_us = self._refusals = 0
+        self._has_heard = False
+        self._problem = ""
+
+    def order(self, ctx: Context, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
+        """Send an order until it is answered. After `timeout_s`, `on_answer` gets Unavailable."""
+        operation_id = _new_id(ctx)
+        deadline_us = ctx.now_us + round(timeout_s * SECOND_US)
+        self._pending[operation_id] = _Pending(msgspec.json.encode(order), deadline_us, on_answer)
+        if self._job:
+            self._send(ctx, operation_id)
+        elif not self._submission:
+            self._submit(ctx)
+        if not self._repeat_us:
+            self._has_heard = False
+            self._repeat_in(ctx, ANSWER_US)
+
+    def _repeat_in(self, ctx: Context, delay_us: int) -> None:
+        if not self._repeat_us or ctx.now_us + delay_us < self._repeat_us:
+            self._repeat_us = ctx.now_us + delay_us
+            ctx.set_timer("repeat", delay_us)
+
+    def _send(self, ctx: Context, operation_id: OperationId) -> None:
+        ctx.send(self._search.current, Instruct(operation_id, self._job, self._pending[operation_id].data))
+
+    def _submit(self, ctx: Context) -> None:
+        self._submission = self._submission or _new_id(ctx)
+        submission = Submission("actors", msgspec.to_builtins(self._spec))
+        ctx.send(self._search.current, submission.message(self._submission, ActorSupervisor(self._spec)))
+
+    def _own_timer(self, ctx: Context, name: str) -> None:
+        if not self._has_heard and self._pending:
+            self._problem = f"no leading master answers at {', '.join(self._search.masters)}; check address and keys"
+            self._search.lost()
+            self._search.advance()
+        for operation_id in [key for key, one in self._pending.items() if one.deadline_us <= ctx.now_us]:
+            self._end_order(ctx, operation_id, Unavailable(self._problem or "the supervisor has not answered"))
+        self._repeat_us, self._has_heard = 0, False
+        if not self._pending:
+            self._submission = OperationId("")
+            return
+        self._repeat_in(ctx, ANSWER_US)
+        if not self._job or (self._unavailable_us and ctx.now_us - self._unavailable_us > SUBMIT_AGAIN_US):
+            self._submit(ctx)
+        for operation_id in self._pending if self._job else ():
+            self._send(ctx, operation_id)
+
+    def _link_lost(self, ctx: Context, node: Node) -> None:
+        if node == node_of(self._search.current):
+            self._search.lost()
+            self._search.advance()
+            self._again_soon(ctx)
+
+    @handles(OperationResult, Refused, sender=Sender.ANYBODY)
+    def on_result(self, ctx: Context, sender: Address, message: OperationResult | Refused) -> None:
+        if message.operation_id not in self._pending and message.operation_id != self._submission:
+            return
+        self._has_heard = True
+        if isinstance(message, OperationResult) and message.ok:
+            self._search.current, self._unavailable_us, self._problem = sender, 0, ""
+            self._refusals = 0
+            self._search.found()
+            self._on_success(ctx, message)
+        elif message.reason in (*ASK_ELSEWHERE, "unavailable", "busy") or self._is_overload(message):
+            self._problem = message.text
+            if message.reason == "unavailable":
+                self._problem = f"the supervisor does not run ({message.text}); see: mesos-actor status"
+                self._unavailable_us = self._unavailable_us or ctx.now_us
+            elif message.reason in ASK_ELSEWHERE and sender == self._search.current:
+                self._follow(message.leader if isinstance(message, Refused) else Address(""))
+            self._again_soon(ctx)
+        else:
+            refused = list(self._pending) if message.operation_id == self._submission else [message.operation_id]
+            self._submission = OperationId("")
+            for operation_id in refused:
+                self._end_order(ctx, operation_id, InvalidInput(message.text))
+
+    def _follow(self, leader: Address) -> None:
+        if not self._search.follow(leader):
+            self._search.advance()
+
+    def _is_overload(self, message: OperationResult | Refused) -> bool:
+        return message.reason == "full" and message.operation_id != self._submission
+
+    def _on_success(self, ctx: Context, result: OperationResult) -> None:
+        if result.operation_id == self._submission:
+            self._job, self._submission = FrameworkId(result.data.decode()), OperationId("")
+            for operation_id in self._pending:
+                self._send(ctx, operation_id)
+            return
+        answer = msgspec.json.decode(result.data, type=dict[str, list[Location]])
+        self._end_order(ctx, result.operation_id, answer["locations"])
+
+    def _again_soon(self, ctx: Context) -> None:
+        self._has_heard = True
+        self._repeat_in(ctx, RETRY_US << min(self._refusals // 10, 3))
+        self._refusals += 1
+
+    def _end_order(self, ctx: Context, operation_id: OperationId, answer: list[Location] | MesosActorError) -> None:
+        self.call(ctx, "on_answer", self._pending.pop(operation_id).on_answer, answer)
+
+    @handles(Posted, sender=Sender.PORT)
+    def on_posted(self, ctx: Context, sender: Address, message: Message) -> None:
+        """Only wakes the actor: posted values are delivered after every event."""
+
+    def _stop_asked(self, ctx: Context, failover: bool) -> None:
+        self._end(ctx, "closed")
+
+
+def _new_id(ctx: Context) -> OperationId:
+    return OperationId(f"{ctx.rng.getrandbits(96):024x}")

@@ -1,0 +1,335 @@
+"""The operations of a program on its actors, which are the same in one process, across hosts and in the simulator."""
+
+from __future__ import annotations
+
+import abc
+import random
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, NoReturn, Protocol, Self, TypedDict, TypeVar, Unpack
+
+import msgspec
+
+from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
+from ...protocol.resources.bundle import Resources
+from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name
+from .caller import Call
+from .client import Client
+from .codec import Codec, MakeArray, encoded, error_of, name_of
+from .frames import (
+    MAX_NAMES,
+    MAX_RECORD_BYTES,
+    ActorInfo,
+    Locate,
+    Location,
+    Order,
+    Outcome,
+    RestartType,
+    Spawn,
+    Spec,
+    Stop,
+    Strategy,
+)
+
+A = TypeVar("A", bound=Actor)
+
+MAX_ARGUMENTS_BYTES = MAX_RECORD_BYTES // 2
+CLOSE_S = 10.0
+"""How long `close` waits for unfinished calls, and then for the supervisor."""
+
+
+class SpawnOptions(TypedDict, total=False):
+    """The options of `spawn` and `spawn_group`; see docs/actors.md."""
+
+    kwargs: Mapping[str, Any]
+    """Keyword arguments for the constructor."""
+    cpus: float
+    """By default 0.1."""
+    mem_mb: float
+    """By default 128. A worker process takes 48 more."""
+    resources: Mapping[str, float]
+    """Further scalar resources, such as `{"gpus": 1}`."""
+    constraints: Sequence[str]
+    """Conditions on the agent, such as `"rack==r1"` (docs/placement.md), without relations."""
+    detached: bool
+    """True: the actor outlives this program. It needs a name."""
+    restart: RestartType
+    """`permanent`: always restarted. `transient`, the default: not after its own `stop`. `temporary`: never."""
+    max_restarts: int
+    """After more failures within `period_s` (by default 5 in 60 s), the actor and its group fail for good."""
+    period_s: float
+    strategy: Strategy
+    """Who restarts with a failed member of a group: nobody (`one_for_one`, the default), all (`one_for_all`), or those
+    spawned later (`rest_for_one`)."""
+    shared: bool
+    """True: share one process with the namespace's other such actors on the agent."""
+    lane_ports: range
+    """The ports on which the worker may listen; by default any."""
+
+
+class Settleable(Answer[Any], Protocol):
+    """An answer that its cluster completes."""
+
+    def settle(self, value: Any, error: BaseException | None) -> None: ...
+
+
+class ClassTable:
+    """Stands for the classes' code where workers run in the program's own process."""
+
+    def __init__(self) -> None:
+        self._classes: list[type[Actor]] = []
+
+    def code_of(self, kind: type[Actor]) -> bytes:
+        if kind not in self._classes:
+            self._classes.append(kind)
+        return b"%d" % self._classes.index(kind)
+
+    def load(self, code: bytes) -> type[Actor]:
+        return self._classes[int(code)]
+
+
+class BaseCluster(abc.ABC):
+    """Spawns, finds and stops the actors of one namespace. Use it in a `with` block, or call `close`.
+
+    Methods that ask the supervisor raise InvalidInput if it refuses, and Unavailable after `timeout_s`.
+    """
+
+    def __init__(
+        self, rng: random.Random, timeout_s: float, log: Callable[[str], None], role: str, make_array: MakeArray
+    ) -> None:
+        self.on_dead_letter: Callable[[DeadLetter], None] = lambda letter: log(str(letter))
+        """Called for each `tell` of this program that has failed. The default logs a warning."""
+        self.identity = f"program-{rng.getrandbits(64):016x}"
+        self._rng = rng
+        self._role = role
+        self._write_log = log
+        self._timeout_s = timeout_s
+        self._codec = Codec(self, make_array)
+        self._owns_actors = self._is_closed = False
+
+    def spawn(
+        self,
+        kind: type[A],
+        /,
+        *args: Any,
+        name: str | None = None,
+        group: str | None = None,
+        **options: Unpack[SpawnOptions],
+    ) -> Ref[A]:
+        """Start `kind(*args)` as an actor, and return its address as soon as the supervisor has recorded it.
+
+        If an actor of this class has the `name` already, returns that actor and changes nothing. If one with the name
+        has failed, or was stopped with `keep_state`, the new actor gets its state. `group` adds the actor to a group.
+        """
+        if name is None and options.get("detached"):
+            raise InvalidInput("detached: no other program could find this actor; give it a name")
+        name = self._new_name(kind) if name is None else name
+        return self._spawn(kind, args, [checked_name("name", name)], group, options)[0]
+
+    def spawn_group(
+        self, kind: type[A], size: int, /, *args: Any, name: str | None = None, **options: Unpack[SpawnOptions]
+    ) -> Group[A]:
+        """Like `spawn`, for the members `NAME-0` to `NAME-(size - 1)` of the group `name`. They are spread over the
+        agents that offer room."""
+        if name is None and options.get("detached"):
+            raise InvalidInput("detached: no other program could find this group; give it a name")
+        if not 1 <= size <= MAX_NAMES:
+            raise InvalidInput(f"size: {size} is not the size of a group; give 1 to {MAX_NAMES}")
+        name = self._new_name(kind) if name is None else name
+        return Group(self._spawn(kind, args, [checked_name("name", f"{name}-{n}") for n in range(size)], name, options))
+
+    def lookup(self, name: str) -> Ref[Any]:
+        """Return the address of the actor `name`. Raises NotFound if there is none, or it has ended."""
+        (location,) = self._order(Locate((checked_name("name", name),)))
+        if location.is_over:
+            why = f" (it has {location.info.state}: {location.info.reason})" if location.life else ""
+            raise NotFound(f"name: there is no actor {name!r}{why}; spawn it first")
+        return Ref(name, self)
+
+    def group(self, name: str) -> Group[Any]:
+        """Return the current members of the group `name`. Raises NotFound if it has none."""
+        members = [one.info.name for one in self._order(Locate()) if one.info.group == name and not one.is_over]
+        if not members:
+            raise NotFound(f"name: there is no group {name!r}; spawn it first")
+        return Group(Ref[Any](member, self) for member in members)
+
+    def actors(self) -> list[ActorInfo]:
+        """Return the actors of the namespace, including those that have ended recently, oldest first."""
+        return [location.info for location in self._order(Locate())]
+
+    def info(self, actor: Ref[Any] | str) -> ActorInfo:
+        """Return the state of one actor; it is "unknown" if there is no such actor."""
+        return self._order(Locate(_names(actor)))[0].info
+
+    def stop(self, actors: Ref[Any] | Group[Any] | str, *, keep_state: bool = False) -> None:
+        """End actors, and wait until they have ended. Their state is deleted, unless `keep_state` keeps it for the next
+        actors with their names. Calls that have not started end with NotDelivered."""
+        locations = self._order(Stop(self._token(), _names(actors), keep_state=keep_state))
+        while names := tuple(one.info.name for one in locations if one.info.state == "stopping"):
+            self._pause(0.02)
+            locations = self._order(Locate(names))
+
+    def close(self) -> None:
+        """Wait up to 10 s for this program's calls, then stop its actors that are not detached. Idempotent. A `with`
+        block that raises does not wait for the calls."""
+        self._close(CLOSE_S)
+
+    def _close(self, wait_s: float) -> None:
+        if self._is_closed:
+            return
+        try:
+            self._drain(wait_s)
+            if self._owns_actors:
+                self._order(Stop(self._token(), owner=self.identity), min(CLOSE_S, self._timeout_s or CLOSE_S))
+        except (Unavailable, InvalidInput) as error:
+            self._write_log(f"this program's actors will end only after their timeout: {error}")
+        finally:
+            self._is_closed = True
+            self._disconnect()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a cluster cannot be pickled")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        self._close(CLOSE_S if kind is None else 0)
+
+    # -- for references -----------------------------------------------------------------------------------------------
+
+    def ask(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Answer[Any]:
+        """Carry out `Ref.ask`."""
+        answer = self._new_answer()
+        self._call(to, handler, (args, kwargs), partial(self._answered, answer, handler))
+        return answer
+
+    def tell(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        """Carry out `Ref.tell`."""
+        self._call(to, handler, (args, kwargs), partial(self._told, to.name, handler))
+
+    def _call(self, to: Ref[Any], handler: Handler, arguments: Any, on_end: Callable[[Outcome, bytes], None]) -> None:
+        self._check_open()
+        name = name_of(handler)
+        self._submit(Call(to.name, name, encoded(name, arguments), to.retry, to.timeout_s, on_end))
+
+    def _answered(self, answer: Settleable, handler: Handler, outcome: Outcome, data: bytes) -> None:
+        answer.settle(*self._codec.ending(handler, outcome, data))
+
+    def _told(self, name: str, handler: Handler, outcome: Outcome, data: bytes) -> None:
+        if outcome is not Outcome.OK:
+            self.on_dead_letter(DeadLetter(name, name_of(handler), error_of(outcome, data)))
+
+    # -- orders -------------------------------------------------------------------------------------------------------
+
+    def _spawn(
+        self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
+    ) -> list[Ref[A]]:
+        if not (isinstance(kind, type) and issubclass(kind, Actor)):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise InvalidInput(f"spawn: {kind!r} is not a subclass of mesos_actor.Actor; give the class itself")
+        arguments = encoded("arguments", (args, dict(options.get("kwargs", {}))), MAX_ARGUMENTS_BYTES)
+        self._codec.check(kind, arguments)
+        spec = _spec(kind, arguments, group, "" if options.get("detached") else self.identity, options)
+        order = Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role)
+        try:
+            msgspec.json.decode(msgspec.json.encode(order), type=Spawn)
+        except msgspec.ValidationError as error:
+            raise InvalidInput(f"spawn: {error}".replace("$.spec.", "")) from None
+        is_refused = False
+        try:
+            self._order(order)
+        except InvalidInput:
+            is_refused = True
+            raise
+        finally:  # after a timeout or an interrupt, the actors may exist
+            self._owns_actors |= bool(spec.owner) and not is_refused
+        return [Ref(name, self) for name in names]
+
+    def _order(self, order: Order, timeout_s: float | None = None) -> list[Location]:
+        self._check_open()
+        answer = self._new_answer()
+
+        def on_answer(found: list[Location] | MesosActorError) -> None:
+            answer.settle(*((found, None) if isinstance(found, list) else (None, found)))
+
+        self._post(lambda client: client.order(order, timeout_s or self._timeout_s, on_answer))
+        return list(self._wait(answer))
+
+    def _wait(self, answer: Settleable) -> Any:
+        return answer.result()
+
+    def _new_name(self, kind: type[Actor]) -> str:
+        plain = "".join(one for one in getattr(kind, "__name__", "") if one.isascii() and one.isalnum())[:60]
+        return f"{plain or 'actor'}-{self._token()[:12]}"
+
+    def _token(self) -> str:
+        return f"{self._rng.getrandbits(64):016x}"
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise LocalError("the cluster was closed; use its actors inside its `with` block")
+
+    # -- what differs between the three ways to run -------------------------------------------------------------------
+
+    @abc.abstractmethod
+    def _new_answer(self) -> Settleable: ...
+
+    @abc.abstractmethod
+    def _post(self, event: Callable[[Client], None]) -> None:
+        """Call `event` in the client's thread."""
+
+    @abc.abstractmethod
+    def _submit(self, call: Call) -> None: ...
+
+    @abc.abstractmethod
+    def _pack(self, kind: type[Actor]) -> tuple[bytes, str]:
+        """Return the `code` and `modules` of a Spawn."""
+
+    @abc.abstractmethod
+    def _pause(self, for_s: float) -> None: ...
+
+    @abc.abstractmethod
+    def _drain(self, within_s: float) -> None:
+        """Wait until no call is unfinished, or the time is over."""
+
+    @abc.abstractmethod
+    def _disconnect(self) -> None:
+        """End the unfinished calls, and the client."""
+
+
+def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, options: SpawnOptions) -> Spec:
+    if unknown := sorted(set(options) - set(SpawnOptions.__annotations__)):
+        known = ", ".join(SpawnOptions.__annotations__)
+        raise InvalidInput(f"{unknown[0]}: is none of {known}; pass the constructor's keywords as kwargs={{...}}")
+    if group is None and "strategy" in options:
+        raise InvalidInput("strategy: applies only to a group; name one")
+    if isinstance(options.get("constraints"), str):
+        raise InvalidInput(f"constraints: give a list, such as [{options.get('constraints')!r}]")
+    ports = options.get("lane_ports")
+    if ports is not None and (not ports or ports.step != 1):
+        raise InvalidInput(f"lane_ports: {ports!r} is not a range of ports; give one such as range(7000, 7100)")
+    amounts: dict[str, Any] = {"cpus": options.get("cpus", 0.1), "mem": options.get("mem_mb", 128)}
+    amounts.update(options.get("resources", {}))
+    resources = Resources.of(**amounts)
+    if not resources:
+        raise InvalidInput("cpus, mem_mb: an actor needs resources; make one of them positive")
+    return Spec(
+        class_name=kind.__qualname__,
+        arguments=arguments,
+        resources=resources,
+        constraints=tuple(options.get("constraints", ())),
+        restart=options.get("restart", "transient"),
+        max_restarts=options.get("max_restarts", 5),
+        period_s=options.get("period_s", 60.0),
+        group=None if group is None else checked_name("group", group),
+        strategy=options.get("strategy", "one_for_one"),
+        shared=options.get("shared", False),
+        lane_ports=None if ports is None else (ports[0], ports[-1]),
+        owner=owner,
+    )
+
+
+def _names(actors: Ref[Any] | Group[Any] | str) -> tuple[str, ...]:
+    if isinstance(actors, str):
+        return (checked_name("name", actors),)
+    return (actors.name,) if isinstance(actors, Ref) else tuple(member.name for member in actors)

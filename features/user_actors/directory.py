@@ -1,0 +1,389 @@
+"""The actors of one namespace: their specs and durable state, their current incarnations, and their supervision.
+
+Restart types, strategies and restart intensity follow Erlang/OTP's `supervisor`. All changes go to `persist`; its user
+must send no answer before they are durable.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable, Mapping
+from typing import Literal
+
+import msgspec
+
+from ...actors.constraints import parse_constraint
+from ...protocol.errors import InvalidInput, Unavailable
+from ...protocol.resources.bundle import Resources
+from ...protocol.task_state import TaskState
+from .frames import (
+    LEASE_S,
+    ActorInfo,
+    Fence,
+    Found,
+    FromWorker,
+    Grant,
+    LaneAddress,
+    Locate,
+    Location,
+    Lookup,
+    Order,
+    Report,
+    Spawn,
+    Spec,
+    Start,
+    Stop,
+    ToWorker,
+    encode,
+)
+from .state import record_bytes
+
+MAX_NAMESPACE_BYTES = 8 << 20
+"""Limit on the code, specs and state of a namespace. Its log in the registry can take three times as much."""
+ENTRY_BYTES = 1_000
+"""Room that each new actor needs besides its constructor's arguments."""
+LEASE_MARGIN_S = 5.0
+"""Added to a lease before its holder is replaced, for clocks that run at different rates and a deposed leader."""
+OWNER_TIMEOUT_S = 60.0
+"""A program that is silent this long has ended."""
+FIRST_BACKOFF_S, MAX_BACKOFF_S = 0.1, 10.0
+"""The delay of the second restart within the period, which doubles with each further one."""
+MAX_TOKENS = 200
+"""The orders that are remembered, to ignore their repetitions."""
+MAX_REMEMBERED = 200
+"""Actors that have ended and have no state are remembered up to this number, for their reasons."""
+MAX_REASON_CHARS = 2_000
+_ENTRY, _CODE, _STATE, _COMMIT, _TOKENS = "e/", "c/", "s/", "n/", "tokens"
+
+
+class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
+    """The stored part of an actor."""
+
+    name: str
+    life: str
+    order: int
+    spec: Spec
+    code: str
+    modules: str = ""
+    epoch: int = 1
+    #: Where the current incarnation was launched; empty while there is none.
+    agent_id: str = ""
+    hostname: str = ""
+    executor_id: str = ""
+    executor_resources: Resources = Resources()
+    #: What follows the end of the current incarnation, which is being killed. With no incarnation: the final state.
+    fate: Literal["", "restart", "stopped", "failed"] = ""
+    keeps_state: bool = True
+    #: The last incarnation may still run, so its lease must end before the next one starts.
+    is_unconfirmed: bool = False
+    failures_s: list[float] = []
+    reason: str = ""
+
+    @property
+    def task_id(self) -> str:
+        return f"{self.name}.{self.life}.{self.epoch}"
+
+    @property
+    def is_wanted(self) -> bool:
+        return self.fate in ("", "restart")
+
+
+class Directory:
+    """Starts from the records `kept`. Leases and programs count as renewed at `now_s`, the start."""
+
+    def __init__(self, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None], now_s: float) -> None:
+        self._records = dict(kept)
+        self._persist = persist
+        self._size_bytes = sum(record_bytes(key, value) for key, value in kept.items())
+        stored = (msgspec.msgpack.decode(data, type=Entry) for key, data in kept.items() if key.startswith(_ENTRY))
+        self.entries = {entry.name: entry for entry in sorted(stored, key=lambda entry: entry.order)}
+        self.launched = {entry.task_id: entry for entry in self.entries.values() if entry.agent_id}
+        """Task id -> entry, for the current incarnations."""
+        self.waits_for: dict[str, str] = {}
+        """Name -> why the last offers did not fit."""
+        self._order = max((entry.order for entry in self.entries.values()), default=0)
+        self._tokens = msgspec.msgpack.decode(kept.get(_TOKENS, b"\x90"), type=list[str])
+        #: Name -> the keys of its state with their sizes.
+        self._state: dict[str, dict[str, int]] = {name: {} for name in self.entries}
+        for key, value in kept.items():
+            if key.startswith(_STATE):
+                name, _, own = key.removeprefix(_STATE).partition("/")
+                self._state[name][own] = record_bytes(key, value)
+        self._codes = {key for key in kept if key.startswith(_CODE)}
+        #: The actors that may be forgotten, in the order of their ends.
+        self._ended: dict[str, None] = {}
+        self._addresses: dict[str, LaneAddress] = {}
+        self._owners_s = {entry.spec.owner: now_s for entry in self.entries.values() if entry.spec.owner}
+        #: Name -> the time before which its next incarnation must not start.
+        self._not_before_s = {
+            name: now_s + LEASE_S + LEASE_MARGIN_S
+            for name, entry in self.entries.items()
+            if entry.agent_id or entry.is_unconfirmed
+        }
+
+    # -- programs -----------------------------------------------------------------------------------------------------
+
+    def obey(self, order: Order, now_s: float) -> list[Location]:
+        """Carry out an order, and return the actors that it concerns. Raises InvalidInput and changes nothing if it is
+        refused, and Unavailable if it can be repeated soon."""
+        if isinstance(order, Locate):
+            if order.owner in self._owners_s:
+                self._owners_s[order.owner] = now_s
+            return self.locate(self.entries if order.names is None else order.names)
+        if order.token not in self._tokens:
+            if isinstance(order, Spawn):
+                self._spawn(order, now_s)
+            else:
+                self._stop(order)
+            self._tokens = [*self._tokens, order.token][-MAX_TOKENS:]
+            self._put(_TOKENS, encode(self._tokens))
+        return self.locate(order.names)
+
+    def locate(self, names: Iterable[str]) -> list[Location]:
+        """Return what is known of these actors."""
+        return [self._location(self.entries[name]) if name in self.entries else _unknown(name) for name in names]
+
+    def expire_owners(self, now_s: float) -> None:
+        """Stop the actors of programs that have ended without closing their cluster."""
+        for owner in [owner for owner, seen_s in self._owners_s.items() if now_s - seen_s > OWNER_TIMEOUT_S]:
+            self._stop(Stop("", owner=owner))
+
+    def _spawn(self, order: Spawn, now_s: float) -> None:
+        spec, names = order.spec, [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
+        for text in spec.constraints:
+            if parse_constraint(text).is_relation:
+                raise InvalidInput(f"constraints: {text!r} is a relation, which actors do not have; groups are spread")
+        if other := next((one for one in self._members(spec.group) if _rules(one.spec) != _rules(spec)), None):
+            text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
+            raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
+        code = hashlib.blake2b(order.code, digest_size=16).hexdigest()
+        needed_bytes = len(names) * (len(spec.arguments) + ENTRY_BYTES) + len(order.code)
+        if names and (text := self._room_error(needed_bytes)):
+            raise InvalidInput(text)
+        if names:
+            self._codes.add(_CODE + code)
+            self._put(_CODE + code, order.code)
+        for name in names:
+            self.waits_for.pop(name, None)
+            self._ended.pop(name, None)
+            old = self.entries.pop(name, None)
+            self._order += 1
+            new = Entry(name=name, life=order.token[:8], order=self._order, spec=spec, code=code, modules=order.modules)
+            if old is not None:
+                new.is_unconfirmed = old.is_unconfirmed
+                if old.keeps_state:  # its receipts name the epochs of this life
+                    new.life, new.epoch = old.life, old.epoch
+            self.entries[name] = new
+            self._state.setdefault(name, {})
+            self._save(new)
+        if spec.owner:
+            self._owners_s[spec.owner] = now_s
+        self._drop_unused_code()
+
+    def _is_free(self, name: str, spec: Spec) -> bool:
+        old = self.entries.get(name)
+        if old is not None and old.is_wanted and old.spec.class_name != spec.class_name:
+            raise InvalidInput(f"name: {name!r} is a {old.spec.class_name}, not a {spec.class_name}; stop it first")
+        if old is not None and not old.is_wanted and old.agent_id:
+            raise Unavailable(f"the actor {name} is still stopping")
+        return old is None or not old.is_wanted
+
+    def _stop(self, order: Stop) -> None:
+        entries = [self.entries[name] for name in order.names if name in self.entries]
+        if order.owner:
+            self._owners_s.pop(order.owner, None)
+            entries += [one for one in self.entries.values() if one.spec.owner == order.owner and one.keeps_state]
+        for entry in entries:
+            entry.keeps_state &= order.keep_state
+            if entry.is_wanted:
+                entry.fate, entry.reason = "stopped", "its program has ended" if order.owner else "by an order"
+            self._settle(entry)
+        self._forget_ended()
+
+    # -- incarnations -------------------------------------------------------------------------------------------------
+
+    def startable(self, now_s: float) -> list[Entry]:
+        """Return the actors that need an incarnation now, in the order of their spawning."""
+        restarting = {entry.spec.group for entry in self.launched.values() if entry.fate == "restart"}
+        return [
+            entry
+            for entry in self.entries.values()
+            if entry.is_wanted and not entry.agent_id and entry.spec.group not in restarting
+            if self._not_before_s.get(entry.name, 0) <= now_s
+        ]
+
+    def next_start_s(self, now_s: float) -> float | None:
+        """Return the next time at which a delayed actor becomes startable."""
+        delayed = (self._not_before_s.get(name, 0) for name, entry in self.entries.items() if not entry.agent_id)
+        return min((at_s for at_s in delayed if at_s > now_s), default=None)
+
+    def launch(self, entry: Entry, agent_id: str, hostname: str, executor_id: str, resources: Resources) -> None:
+        """Record where the actor's next incarnation runs. `resources` are those of the executor itself."""
+        entry.executor_resources = resources
+        entry.agent_id, entry.hostname, entry.executor_id, entry.is_unconfirmed = agent_id, hostname, executor_id, False
+        self.launched[entry.task_id] = entry
+        self.waits_for.pop(entry.name, None)
+        self._save(entry)
+
+    def on_worker(self, executor_id: str, message: FromWorker, now_s: float) -> ToWorker:
+        """Return the answer to a message from the worker `executor_id`."""
+        entry = self.launched.get(message.task_id)
+        if entry is None or entry.executor_id != executor_id:
+            return Fence(message.task_id, "it was replaced by another incarnation")
+        if isinstance(message, Lookup):
+            return Found(message.task_id, message.number, self.locate(message.names))
+        commit = int(self._records.get(_COMMIT + entry.name, b"0"))
+        if message.changes and message.commit == commit + 1:
+            if text := self._commit(entry, message):
+                return Fence(message.task_id, text)
+            commit += 1
+        self._not_before_s[entry.name] = now_s + LEASE_S + LEASE_MARGIN_S
+        if message.address is not None:
+            self._addresses[entry.name] = message.address
+            return Grant(message.task_id, message.sent_s, commit)
+        records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
+        start = Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
+        return Grant(message.task_id, message.sent_s, commit, start)
+
+    def _commit(self, entry: Entry, report: Report) -> str:
+        """Store a commit, or return why there is no room for it."""
+        sizes, prefix = self._state[entry.name], f"{_STATE}{entry.name}/"
+        growth_bytes = sum(record_bytes(prefix + key, new) - sizes.get(key, 0) for key, new in report.changes.items())
+        if growth_bytes > 0 and (text := self._room_error(growth_bytes)):
+            return text
+        for key, value in report.changes.items():
+            self._put(prefix + key, value)
+            sizes.pop(key, None)
+            if value is not None:
+                sizes[key] = record_bytes(prefix + key, value)
+        self._put(_COMMIT + entry.name, b"%d" % report.commit)
+        return ""
+
+    def on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool, now_s: float) -> None:
+        """Apply the actor's supervision to the end of its incarnation. `is_confirmed`: its agent has seen the end."""
+        entry = self.launched.pop(task_id)
+        entry.epoch, entry.is_unconfirmed = entry.epoch + 1, not is_confirmed
+        entry.agent_id = entry.hostname = entry.executor_id = ""
+        self._addresses.pop(entry.name, None)
+        self._put(_COMMIT + entry.name, None)
+        if is_confirmed:
+            self._not_before_s.pop(entry.name, None)
+        if entry.fate == "restart":
+            entry.fate = ""
+        elif not entry.fate:
+            entry.reason = reason[-MAX_REASON_CHARS:]
+            self._supervise(entry, state, now_s)
+        self._settle(entry)
+        self._forget_ended()
+
+    def _supervise(self, entry: Entry, state: TaskState, now_s: float) -> None:
+        spec, members = entry.spec, self._members(entry.spec.group) or [entry]
+        if state is TaskState.DROPPED:
+            return  # it never started
+        if spec.restart == "temporary" or (spec.restart == "transient" and state is TaskState.FINISHED):
+            entry.fate = "stopped" if state is TaskState.FINISHED else "failed"
+            return
+        if state is TaskState.KILLED:
+            return  # a drain, a preemption or an operator moves it
+        if state in (TaskState.FAILED, TaskState.ERROR, TaskState.FINISHED):  # a lost host is not the actor's fault
+            entry.failures_s = [at_s for at_s in [*entry.failures_s, now_s] if at_s > now_s - spec.period_s]
+            count = sum(at_s > now_s - spec.period_s for one in members for at_s in one.failures_s)
+            if count > spec.max_restarts:
+                text = f"{entry.name} ended {count} times in {spec.period_s:g} s (max_restarts={spec.max_restarts})"
+                reason = f"{text}; the last time: {entry.reason}"
+                for member in members:
+                    member.fate, member.reason = "failed", reason if member is entry else text
+                    self._settle(member)
+                return
+            if count > 1:
+                at_s = now_s + min(MAX_BACKOFF_S, FIRST_BACKOFF_S * 2 ** min(count - 2, 20))
+                self._not_before_s[entry.name] = max(at_s, self._not_before_s.get(entry.name, 0))
+        for member in members if spec.strategy != "one_for_one" else ():
+            if member.agent_id and not member.fate and (spec.strategy == "one_for_all" or member.order > entry.order):
+                member.fate = "stopped" if member.spec.restart == "temporary" else "restart"
+                member.reason = f"{entry.name} has ended, and the strategy is {spec.strategy}"
+                self._save(member)
+
+    # -- records ------------------------------------------------------------------------------------------------------
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing would be lost, and no lease forgotten, if the supervisor ended."""
+        return not any(one.is_wanted or one.agent_id or self._state[one.name] for one in self.entries.values())
+
+    def _members(self, group: str | None) -> list[Entry]:
+        return [one for one in self.entries.values() if one.spec.group == group and one.is_wanted] if group else []
+
+    def _settle(self, entry: Entry) -> None:
+        """Save an entry, and delete the state of an actor that has ended for good."""
+        if not entry.is_wanted and not entry.agent_id:
+            entry.spec = msgspec.structs.replace(entry.spec, arguments=b"")
+            for key in list(self._state[entry.name]) if not entry.keeps_state else ():
+                del self._state[entry.name][key]
+                self._put(f"{_STATE}{entry.name}/{key}", None)
+        self._save(entry)
+
+    def _forget_ended(self) -> None:
+        ended = [one for one in self.entries.values() if not (one.is_wanted or one.agent_id or self._state[one.name])]
+        self._ended |= dict.fromkeys(one.name for one in ended)
+        for entry in [self.entries[name] for name in list(self._ended)[:-MAX_REMEMBERED]]:
+            del self.entries[entry.name], self._state[entry.name], self._ended[entry.name]
+            self.waits_for.pop(entry.name, None)
+            if not entry.is_unconfirmed:
+                self._not_before_s.pop(entry.name, None)
+            self._put(_ENTRY + entry.name, None)
+        self._drop_unused_code()
+
+    def _drop_unused_code(self) -> None:
+        used = {_CODE + one.code for one in self.entries.values() if one.is_wanted or one.agent_id}
+        for key in sorted(self._codes - used):
+            self._put(key, None)
+        self._codes &= used
+
+    def _location(self, entry: Entry) -> Location:
+        name, address = entry.name, self._addresses.get(entry.name)
+        info = ActorInfo(
+            name,
+            _state_of(entry, address is not None),
+            entry.spec.class_name,
+            entry.spec.group or "",
+            entry.hostname,
+            entry.epoch - 1 if entry.is_wanted or entry.agent_id else max(0, entry.epoch - 2),
+            (entry.is_wanted and self.waits_for.get(name)) or entry.reason,
+            entry.task_id if entry.agent_id else f"{name}.{entry.life}.{entry.epoch - 1}" * (entry.epoch > 1),
+            sum(self._state[name].values()),
+        )
+        return Location(info, entry.life, address, entry.epoch)
+
+    def _room_error(self, needed_bytes: int) -> str:
+        if self._size_bytes + needed_bytes <= MAX_NAMESPACE_BYTES:
+            return ""
+        return (
+            f"the namespace holds {self._size_bytes} bytes of code and state, {needed_bytes} more are needed, and at "
+            f"most {MAX_NAMESPACE_BYTES} are allowed; stop other actors, or persist less"
+        )
+
+    def _save(self, entry: Entry) -> None:
+        self._put(_ENTRY + entry.name, encode(entry))
+
+    def _put(self, key: str, value: bytes | None) -> None:
+        old = self._records.pop(key, None)
+        if value is not None:
+            self._records[key] = value
+        if value != old:
+            self._size_bytes += record_bytes(key, value) - record_bytes(key, old)
+            self._persist(key, value)
+
+
+def _rules(spec: Spec) -> tuple[str, int, float]:
+    return spec.strategy, spec.max_restarts, spec.period_s
+
+
+def _state_of(entry: Entry, is_up: bool) -> Literal["pending", "starting", "running", "stopping", "stopped", "failed"]:
+    if entry.agent_id:
+        return "stopping" if entry.fate else "running" if is_up else "starting"
+    return entry.fate if entry.fate == "stopped" or entry.fate == "failed" else "pending"
+
+
+def _unknown(name: str) -> Location:
+    return Location(ActorInfo(name, "unknown"))

@@ -1,0 +1,269 @@
+"""The formats that callers, workers and the supervisor exchange, and their limits."""
+
+from __future__ import annotations
+
+import enum
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta, Struct
+
+from ...protocol.resources.bundle import Resources
+from ..calls.lane.frames import Position
+
+MAX_MESSAGE_BYTES = 8 << 20
+"""Limit on the arguments of one call, and on one result."""
+BATCH_BYTES = 1 << 20
+"""A frame takes no further call or result above this size."""
+MAX_FRAME_BYTES = MAX_MESSAGE_BYTES + 2 * BATCH_BYTES
+MAX_WINDOW_CALLS = 2_048
+"""Limit on the calls from one caller to one actor that were sent and have no result yet."""
+MAX_WINDOW_BYTES = 16 << 20
+"""No further call is sent above this size of such calls, and none starts above this size of unconfirmed results."""
+MAX_RECORD_BYTES = 1_000_000
+"""Limit on a persisted value, on an actor's code, and on the arguments of its constructor."""
+MAX_KEY_CHARS = 128
+MAX_NAME_CHARS = 100
+MAX_NAMES = 1_000
+"""Limit on the actors that one order names, and thus on a group that is spawned at once."""
+MAX_TEXT_CHARS = 8_000
+"""A reason or traceback is cut to this length."""
+LEASE_S = 20.0
+"""An incarnation runs handlers for this long after it has sent a report that the supervisor then confirmed."""
+
+RestartType = Literal["permanent", "transient", "temporary"]
+Strategy = Literal["one_for_one", "one_for_all", "rest_for_one"]
+Name = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.:@-]*\Z", max_length=MAX_NAME_CHARS)]
+Names = Annotated[tuple[Name, ...], Meta(max_length=MAX_NAMES)]
+Token = Annotated[str, Meta(max_length=300)]
+Blob = Annotated[bytes, Meta(max_length=MAX_RECORD_BYTES)]
+Port = Annotated[int, Meta(ge=1, le=65_535)]
+
+
+# -- between a caller and an actor, over the lane ---------------------------------------------------------------------
+
+
+class Outcome(enum.IntEnum):
+    """How a call ended. The data of OK is the result; that of the others is a text."""
+
+    OK = 0
+    REJECTED = 1
+    CRASHED = 2
+    NOT_DELIVERED = 3
+    UNKNOWN = 4
+
+
+WireCall = tuple[str, bytes, Position, Position]
+"""Handler, arguments, the call's number in its channel, and the epoch to which it was first sent (0: no retry)."""
+WireResult = tuple[Position, Outcome, bytes]
+"""The position of the call in its session, its outcome, and the data."""
+
+
+class Request(Struct, array_like=True, frozen=True):
+    """A frame from a caller. Frames may be lost, repeated or reordered, because they state absolute positions."""
+
+    task_id: Token
+    channel: Token
+    """Names the caller and its sequence of calls to this actor, across incarnations."""
+    session: Position
+    """The number that this incarnation gave the channel; 0 asks for it."""
+    first: Position = 0
+    """The position of `calls[0]`."""
+    calls: Annotated[list[WireCall], Meta(max_length=MAX_WINDOW_CALLS)] = []
+    confirmed: Position = 0
+    """How many results have arrived."""
+    settled: Position = 0
+    """No call with a lower number will be retried."""
+    poll: bool = False
+    """Asks for a reply with all unconfirmed results."""
+    leave: bool = False
+    """The caller has closed the session."""
+
+
+class Reply(Struct, array_like=True, frozen=True):
+    """A frame from an incarnation."""
+
+    task_id: Token
+    channel: Token
+    session: Position
+    received: Position = 0
+    """How many calls have arrived."""
+    first: Position = 0
+    """The index of `results[0]` among the session's results."""
+    results: list[WireResult] = []
+    polled: bool = False
+    closed_at: Position | None = None
+    """If set, these are the last results, and no call from this position on will start in this incarnation."""
+    forgotten: bool = False
+    """The incarnation does not know the session."""
+    reason: str = ""
+    """With `closed_at`: why the incarnation ends."""
+
+
+class LaneAddress(Struct, frozen=True):
+    """Where a worker listens. `secret` is the only client key that it admits; the supervisor never stores it."""
+
+    endpoint: Token
+    key: Token = ""
+    secret: Token = ""
+
+
+# -- between a program and the supervisor, as instructions in JSON ----------------------------------------------------
+
+
+class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """How an actor is started and supervised. `Cluster.spawn` describes the fields."""
+
+    class_name: Token
+    arguments: Blob
+    resources: Resources
+    constraints: Annotated[tuple[str, ...], Meta(max_length=20)] = ()
+    restart: RestartType = "transient"
+    max_restarts: Annotated[int, Meta(ge=0, le=1_000)] = 5
+    period_s: Annotated[float, Meta(gt=0, le=1e9)] = 60.0
+    group: Name | None = None
+    strategy: Strategy = "one_for_one"
+    shared: bool = False
+    lane_ports: tuple[Port, Port] | None = None
+    owner: Token = ""
+    """The program with which the actor ends; empty for a detached actor."""
+
+
+class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
+    """Starts those of the actors that do not run. A repeated `token` changes nothing."""
+
+    token: Annotated[str, Meta(pattern=r"^[0-9a-f]{16}\Z")]
+    names: Names
+    spec: Spec
+    code: Blob
+    modules: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,32}\Z")] = ""
+    """Identifies the program's own modules within `code`. Only actors with equal ones share a process."""
+    role: Token = "*"
+    """Must be the namespace's role."""
+
+
+class Stop(Struct, frozen=True, tag="stop", tag_field="do"):
+    """Ends the named actors and those of `owner`. A repeated `token` changes nothing."""
+
+    token: Token
+    names: Names = ()
+    owner: Token = ""
+    keep_state: bool = False
+
+
+class Locate(Struct, frozen=True, tag="locate", tag_field="do"):
+    """Asks for the named actors, or with None for all. Also shows that the program `owner` is alive."""
+
+    names: Names | None = None
+    owner: Token = ""
+
+
+class Show(Struct, frozen=True, tag="show", tag_field="do"):
+    """Asks for every `ActorInfo`. Unlike a `Location`, it has no key, so the right to read the job suffices."""
+
+
+class ActorInfo(Struct, frozen=True):
+    """An actor as its supervisor sees it."""
+
+    name: str
+    state: Literal["pending", "starting", "running", "stopping", "stopped", "failed", "unknown"]
+    class_name: str = ""
+    group: str = ""
+    hostname: str = ""
+    restarts: int = 0
+    reason: str = ""
+    """Why it waits, or why its last incarnation ended."""
+    task_id: str = ""
+    """The task of its current or last incarnation."""
+    state_bytes: int = 0
+
+
+class Location(Struct, frozen=True, omit_defaults=True):
+    """The answer about one actor. `life` differs between actors that had the same name one after the other."""
+
+    info: ActorInfo
+    life: str = ""
+    address: LaneAddress | None = None
+    epoch: int = 1
+    """The number of the current or next incarnation."""
+
+    @property
+    def is_over(self) -> bool:
+        return self.info.state in ("stopped", "failed", "unknown")
+
+
+# -- between a worker and the supervisor, as framework messages -------------------------------------------------------
+
+
+class Assignment(Struct, frozen=True):
+    """The data of an actor's task."""
+
+    name: str
+    epoch: int
+    shared: bool = False
+    lane_ports: tuple[int, int] | None = None
+
+
+class Report(Struct, frozen=True, tag=True):
+    """Renews an incarnation's lease. If there are `changes`, they are its commit number `commit`."""
+
+    task_id: Token
+    sent_s: float
+    address: LaneAddress | None
+    """None until the incarnation has its `Start`."""
+    commit: Position = 0
+    changes: dict[Annotated[str, Meta(max_length=MAX_KEY_CHARS + 10)], Blob | None] = {}
+
+
+class Lookup(Struct, frozen=True, tag=True):
+    """An incarnation's question for other actors. The answer is `Found` with the same `number`."""
+
+    task_id: Token
+    number: Position
+    names: Names
+
+
+class Start(Struct, frozen=True):
+    """All that an incarnation starts from."""
+
+    code: bytes
+    arguments: bytes
+    records: dict[str, bytes]
+
+
+class Grant(Struct, frozen=True, tag=True):
+    """The answer to the report of `sent_s`. It leaves only when `commit` is in the registry."""
+
+    task_id: str
+    sent_s: float
+    commit: int
+    start: Start | None = None
+
+
+class Fence(Struct, frozen=True, tag=True):
+    """Tells an incarnation that it may commit nothing more, and must end."""
+
+    task_id: str
+    reason: str
+
+
+class Found(Struct, frozen=True, tag=True):
+    """The answer to a `Lookup`."""
+
+    task_id: str
+    number: int
+    locations: list[Location]
+
+
+class Remind(Struct, frozen=True, tag=True):
+    """Asks for a report, after a restart of the supervisor."""
+
+    task_id: str
+
+
+Order = Spawn | Stop | Locate
+FromWorker = Report | Lookup
+ToWorker = Grant | Fence | Found | Remind
+encode = msgspec.msgpack.Encoder().encode
+REQUESTS = msgspec.msgpack.Decoder(Request)
+REPLIES = msgspec.msgpack.Decoder(Reply)

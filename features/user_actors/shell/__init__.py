@@ -1,0 +1,1 @@
+"""Runs users' actors (features/user_actors) for real: `Cluster` across hosts, `InProcessCluster`, and the worker."""

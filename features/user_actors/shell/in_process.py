@@ -1,0 +1,153 @@
+"""`InProcessCluster`: actors in one thread of the calling process, without masters, agents or sockets."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable
+from typing import Any
+
+from ....protocol.errors import InvalidInput, LocalError, Unavailable
+from ....protocol.resources.bundle import Resources
+from ....protocol.task_state import TaskState
+from ....runtime.logs import Log
+from ..api import Actor
+from ..client import Client, OnAnswer
+from ..cluster import ClassTable
+from ..directory import Directory
+from ..frames import Assignment, FromWorker, LaneAddress, Order
+from ..worker import Worker
+from .threaded import ThreadedCluster
+from .threads import ThreadPlatform
+
+HERE = "in-process"
+KILL_GRACE_S = 4.0
+BUSY_S = 0.02
+"""The delay before an order that the directory cannot take yet is given again."""
+
+
+class InProcessCluster(ThreadedCluster):
+    """Has the methods and guarantees of `Cluster`, with all actors in one thread of this process.
+
+    Messages are encoded and checked as on a cluster. Persisted state survives restarts of an actor, but is kept in
+    memory and ends with `close`. Resources, constraints and processes have no meaning here.
+    """
+
+    def __init__(self, *, log: Log | None = None) -> None:
+        super().__init__(0, log)
+        self._classes = ClassTable()
+        self._node: _Node
+        self._start()
+
+    async def _run(self) -> None:
+        self._node = node = _Node(self.identity, self._classes, self._warn)
+        self._client = node.client
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: node.end(context.get("exception")))
+        self._is_ready.set()
+        try:
+            await node.ended
+        finally:
+            node.close()
+
+    def _post(self, event: Callable[[Client], None]) -> None:
+        try:
+            self._node.loop.call_soon_threadsafe(event, self._client)
+        except RuntimeError:
+            raise LocalError("the cluster was closed") from None
+
+    def _end_thread(self) -> None:
+        self._node.end(None)
+
+    def _pack(self, kind: type[Actor]) -> tuple[bytes, str]:
+        return self._classes.code_of(kind), ""
+
+
+class _Node(ThreadPlatform):
+    """Connects one directory, one worker and one client through the running loop."""
+
+    address = LaneAddress(HERE)
+
+    def __init__(self, identity: str, classes: ClassTable, log: Callable[[str], None]) -> None:
+        super().__init__(self._from_thread)
+        self._timers: dict[str, asyncio.TimerHandle] = {}
+        self.loop = asyncio.get_running_loop()
+        self.ended: asyncio.Future[None] = self.loop.create_future()
+        self.load, self._warn = classes.load, log
+        self.client = Client(identity, self, self)
+        self._worker = Worker(self, self)
+        self._directory = Directory({}, lambda _key, _value: None, self.now_s)
+
+    def end(self, error: BaseException | None) -> None:
+        if not self.ended.done():
+            self.ended.set_result(None) if error is None else self.ended.set_exception(error)
+
+    def log(self, text: str) -> None:
+        self._warn(text)
+
+    def _from_thread(self, event: Callable[[Worker], None]) -> None:
+        if not self.loop.is_closed():
+            self.loop.call_soon_threadsafe(event, self._worker)
+
+    @property
+    def now_s(self) -> float:
+        return self.clock_s()
+
+    def set_timer(self, name: str, delay_s: float) -> None:
+        if old := self._timers.get(name):
+            old.cancel()
+        self._timers[name] = self.loop.call_later(delay_s, self._on_timer, name)
+
+    def _on_timer(self, name: str) -> None:
+        del self._timers[name]
+        if name == "/supervise":
+            self._supervise()
+        elif name in ("tick", "heartbeat"):
+            self.client.on_timer(name)
+        else:
+            self._worker.on_timer(name)
+
+    # -- frames -------------------------------------------------------------------------------------------------------
+
+    def send(self, address: LaneAddress, frame: bytes) -> None:
+        self.loop.call_soon(self._worker.on_request, b"", frame)
+
+    def reply(self, peer: bytes, frame: bytes) -> None:
+        self.loop.call_soon(self._on_reply, frame)
+
+    def _on_reply(self, frame: bytes) -> None:
+        self._worker.on_reply(frame)  # each of the two ignores the channels of the other
+        self.client.on_reply(frame)
+
+    def hang_up(self, address: LaneAddress) -> None:
+        """There are no links."""
+
+    # -- supervision --------------------------------------------------------------------------------------------------
+
+    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
+        answer: Any
+        try:
+            answer = self._directory.obey(order, self.now_s)
+        except Unavailable:
+            self.loop.call_later(BUSY_S, self.order, order, timeout_s, on_answer)
+            return
+        except InvalidInput as error:
+            answer = error
+        self.loop.call_soon(on_answer, answer)
+        self.loop.call_soon(self._supervise)
+
+    def to_supervisor(self, message: FromWorker) -> None:
+        self.loop.call_soon(self._worker.on_supervisor, self._directory.on_worker(HERE, message, self.now_s))
+
+    def on_ended(self, task_id: str, state: TaskState, reason: str) -> None:
+        self._directory.on_ended(task_id, state, reason, True, self.now_s)
+        self.loop.call_soon(self._supervise)
+
+    def _supervise(self) -> None:
+        directory, now_s = self._directory, self.now_s
+        for entry in directory.startable(now_s):
+            directory.launch(entry, HERE, HERE, HERE, Resources())
+            self._worker.launch(entry.task_id, Assignment(entry.name, entry.epoch), random.Random())
+        for task_id in [task_id for task_id, entry in directory.launched.items() if entry.fate]:
+            self._worker.kill(task_id, KILL_GRACE_S)
+        if (at_s := directory.next_start_s(now_s)) is not None:
+            self.set_timer("/supervise", at_s - now_s)

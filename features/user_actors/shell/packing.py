@@ -1,0 +1,99 @@
+"""Packs an actor's class for workers: the program's own modules as source, and what they cannot import by value."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import pickle
+import re
+import sys
+import threading
+import zipfile
+from pathlib import Path
+from types import FunctionType
+from typing import Any
+
+import cloudpickle
+import msgspec
+
+from ....protocol.errors import InvalidInput
+from ...calls.shell.modules import OwnModules
+from ...calls.shell.pickling import CallPickler
+from ..api import Actor
+from ..frames import MAX_RECORD_BYTES
+from .code import Code
+
+_NAMES = re.compile(r"[^\W\d]\w*").findall
+MAX_ARCHIVE_BYTES = MAX_RECORD_BYTES // 2
+"""Of a program with more modules, such as a large test suite, only those that the class's module imports are sent."""
+_REGISTRY_LOCK = threading.Lock()
+
+
+class _Pickler(CallPickler):
+    """Collects the names in postponed annotations. cloudpickle leaves them out, because no code refers to them."""
+
+    def __init__(self, file: io.BytesIO, by_value: set[str]) -> None:
+        super().__init__(file, protocol=5)
+        self.annotated: list[tuple[Any, dict[str, Any]]] = []
+        self._by_value = by_value
+
+    def reducer_override(self, obj: Any) -> Any:
+        if isinstance(obj, type | FunctionType) and self._is_by_value(obj.__module__):
+            if isinstance(obj, type) and issubclass(obj, msgspec.Struct):
+                fix = "define it in a module beside the script, or make it a dataclass"
+                raise InvalidInput(f"{obj.__name__}: a msgspec.Struct of {obj.__module__} cannot be sent; {fix}")
+            # Code from `exec` has globals that are not those of the module that it names.
+            module = sys.modules.get(obj.__module__)
+            scope = obj.__globals__ if isinstance(obj, FunctionType) else getattr(module, "__dict__", {})
+            words = _NAMES(" ".join(map(str, getattr(obj, "__annotations__", {}).values())))
+            if names := {word: scope[word] for word in words if word in scope and word != "__main__"}:
+                self.annotated.append((obj, names))
+        reduced = super().reducer_override(obj)
+        if isinstance(obj, type) and isinstance(reduced, tuple) and reduced[2:] and isinstance(reduced[2], tuple):
+            reduced[2][0].pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
+        return reduced
+
+    def _is_by_value(self, module: str) -> bool:
+        return module in self._by_value or module not in sys.modules
+
+
+def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
+    """Return an encoded `Code`, and the digest of the modules in it. Raises InvalidInput."""
+    module = sys.modules.get(kind.__module__)
+    content, digest = modules.archive()
+    if content.size_bytes > MAX_ARCHIVE_BYTES:
+        content, digest = modules.archive_for(module)
+    archive, file = content.read(0, content.size_bytes), io.BytesIO()
+    with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
+        by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
+        if module is not None and kind.__module__ not in by_value and not _is_importable(module, archive):
+            by_value.add(kind.__module__)
+            cloudpickle.register_pickle_by_value(module)
+            registered.callback(cloudpickle.unregister_pickle_by_value, module)
+        pickler = _Pickler(file, by_value)
+        try:
+            pickler.dump(kind)
+            while pickler.annotated:
+                annotated, pickler.annotated = pickler.annotated, []
+                pickler.dump(annotated)
+            pickler.dump([])
+        except (pickle.PicklingError, TypeError) as error:
+            fix = "pass references as arguments, and create locks, files and connections in the actor"
+            raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
+    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), archive, file.getvalue()))
+    if len(code) > MAX_RECORD_BYTES:
+        raise InvalidInput(
+            f"{kind.__name__}: has {len(code)} bytes with its globals and the modules beside the script, and at most "
+            f"{MAX_RECORD_BYTES} are stored; install the modules on the agents, and load data in the actor"
+        )
+    return code, digest
+
+
+def _is_importable(module: Any, archive: bytes) -> bool:
+    """Whether the module is in the archive, or installed here and thus presumably on the agents."""
+    path = Path(getattr(module, "__file__", None) or "")
+    if module.__name__ == "builtins" or {"site-packages", "dist-packages"} & set(path.parts):
+        return True
+    stem = module.__name__.replace(".", "/")
+    names = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []
+    return f"{stem}.py" in names or f"{stem}/__init__.py" in names

@@ -1,0 +1,185 @@
+"""The base of the clusters whose client runs in a thread, so that any thread or event loop can call actors."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import atexit
+import random
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Generator
+from concurrent.futures import Future
+from functools import partial
+from typing import Any
+
+from ....protocol.errors import LocalError
+from ....runtime.arrays import make_array
+from ....runtime.logs import Log
+from ..api import Handler
+from ..caller import Call
+from ..client import Client
+from ..cluster import BaseCluster
+from ..frames import Outcome
+
+MAX_PENDING = 20_000
+"""Limit on a program's unfinished calls, at which `ask` and `tell` block."""
+LOOK_AGAIN_S = 0.005
+
+
+class ActorFuture(Future[Any]):
+    """The `Answer` of a real cluster. It can also be awaited, and cannot be cancelled."""
+
+    def __init__(self, client_thread: threading.Thread) -> None:
+        super().__init__()
+        self._client_thread = client_thread
+
+    def settle(self, value: Any, error: BaseException | None) -> None:
+        if error is None:
+            self.set_result(value)
+        else:
+            self.set_exception(error)
+
+    def cancel(self) -> bool:
+        return False
+
+    def add_done_callback(self, fn: Callable[[Future[Any]], object]) -> None:
+        if getattr(fn, "__module__", "") == asyncio.wait.__module__:
+            # `asyncio.wait` takes this for one of its own futures, and would never wake from another thread's call.
+            asyncio.wrap_future(self).add_done_callback(partial(_pass_on, partial(fn, self)))
+        else:
+            super().add_done_callback(fn)
+
+    def remove_done_callback(self, _fn: object) -> int:
+        """Remove nothing. `asyncio.wait` requires this method, and tolerates a late call of its callback."""
+        return 0
+
+    def result(self, timeout: float | None = None) -> Any:
+        if threading.current_thread() is self._client_thread and not self.done():
+            raise LocalError("this would block the thread that delivers results; wait outside callbacks and actors")
+        return super().result(timeout)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return asyncio.wrap_future(self).__await__()
+
+
+def _pass_on(callback: Callable[[], object], wrapper: asyncio.Future[Any]) -> None:
+    wrapper.exception()  # otherwise asyncio logs an error that the user reads from the original future
+    callback()
+
+
+class ThreadedCluster(BaseCluster):
+    """A subclass provides the thread's coroutine, `_run`, and calls `_start` at the end of its constructor."""
+
+    def __init__(self, timeout_s: float, log: Log | None, role: str = "*") -> None:
+        self._log = log or Log(level="warning")
+        super().__init__(random.SystemRandom(), timeout_s, self._warn, role, make_array)
+        self._client: Client
+        self._calls: deque[Call] = deque()
+        self._is_posted = False
+        self._is_ready = threading.Event()
+        self._failure: BaseException | None = None
+        self._thread = threading.Thread(target=self._main, name="actors", daemon=True)
+        #: The orders that wait for their answers.
+        self._orders: set[ActorFuture] = set()
+
+    def _warn(self, text: str) -> None:
+        self._log.event("warning", "actors", {"text": text})
+
+    def _start(self) -> None:
+        self._thread.start()
+        self._is_ready.wait()
+        if self._failure is not None:
+            raise self._failure
+        atexit.register(self.close)
+
+    @abc.abstractmethod
+    async def _run(self) -> None:
+        """Set `_client` and `_is_ready`, and run until `_end_thread`."""
+
+    @abc.abstractmethod
+    def _end_thread(self) -> None: ...
+
+    def _main(self) -> None:
+        try:
+            asyncio.run(self._run())
+        except BaseException as error:  # noqa: BLE001 - raised by the constructor, or given to the waiting calls
+            self._failure = error
+        self._is_closed = True
+        if self._is_ready.is_set():
+            self._abandon()
+        self._is_ready.set()
+
+    def _abandon(self) -> None:
+        """End all calls and orders after the thread's loop has ended."""
+        why = "the cluster was closed" if self._failure is None else f"the client has failed: {self._failure!r}"
+        self._client.caller.close(0, why, is_connected=False)
+        self._refuse_unsent(why)
+        for answer in list(self._orders):
+            if not answer.done():
+                answer.settle(None, LocalError(why))
+
+    def _refuse_unsent(self, why: str) -> None:
+        while True:
+            try:
+                call = self._calls.popleft()
+            except IndexError:
+                return
+            if call.on_end is not None:
+                call.on_end(Outcome.NOT_DELIVERED, why.encode())
+
+    def _new_answer(self) -> ActorFuture:
+        return ActorFuture(self._thread)
+
+    def _wait(self, answer: Any) -> Any:
+        self._orders.add(answer)
+        try:
+            self._check_open()
+            return answer.result()
+        finally:
+            self._orders.discard(answer)
+
+    def _submit(self, call: Call) -> None:
+        while self._pending() >= MAX_PENDING and threading.current_thread() is not self._thread:
+            self._check_open()
+            time.sleep(LOOK_AGAIN_S)
+        self._calls.append(call)
+        if self._is_closed:  # another thread has closed the cluster meanwhile
+            self._refuse_unsent("the cluster was closed")
+        elif not self._is_posted:
+            self._is_posted = True
+            self._post(self._take_calls)
+
+    def _take_calls(self, client: Client) -> None:
+        self._is_posted = False
+        client.submit(self._calls)
+
+    def _pending(self) -> int:
+        return len(self._calls) + self._client.caller.pending
+
+    def _told(self, name: str, handler: Handler, outcome: Outcome, data: bytes) -> None:
+        try:
+            super()._told(name, handler, outcome, data)
+        except Exception as error:  # noqa: BLE001 - the user's callback must not end all other calls
+            self._warn(f"on_dead_letter has raised {error!r}")
+
+    def _pause(self, for_s: float) -> None:
+        time.sleep(for_s)
+
+    def _drain(self, within_s: float) -> None:
+        end_s = time.monotonic() + within_s
+        while (self._is_posted or self._pending()) and time.monotonic() < end_s and self._thread.is_alive():
+            time.sleep(LOOK_AGAIN_S)
+
+    def _disconnect(self) -> None:
+        atexit.unregister(self.close)
+        if self._thread.is_alive():
+            self._post(partial(_take_leave, self._end_thread))
+            if threading.current_thread() is not self._thread:
+                self._thread.join()
+
+
+def _take_leave(end_thread: Callable[[], None], client: Client) -> None:
+    client.caller.close(0, "the cluster was closed")
+    end_thread()

@@ -1,0 +1,272 @@
+"""The scheduler of a namespace of actors. The cluster runs it as a job, so it outlives programs and masters."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from functools import partial
+
+import msgspec
+
+from ...actors.constraints import first_unmet, parse_constraint, with_constraints
+from ...actors.framework import Framework
+from ...protocol import environment
+from ...protocol.errors import InvalidInput, Unavailable
+from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
+from ...protocol.messages.progress import Fault, Pending, Progress
+from ...protocol.messages.scheduler import Instruction
+from ...protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Status, Task
+from ...protocol.resources.bundle import Resources
+from ...protocol.task_state import Source, TaskState, is_terminal, must_be_killed
+from ..jobs.service.copies import is_over
+from .directory import LEASE_MARGIN_S, Directory, Entry
+from .frames import (
+    LEASE_S,
+    Assignment,
+    FromWorker,
+    Locate,
+    Name,
+    Order,
+    Remind,
+    Show,
+    Spawn,
+    encode,
+)
+
+WORKER = Command(("/bin/sh", "-c", f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.actor_worker'))
+WORKER_RESOURCES = Resources.of(mem=48)
+"""A worker's own needs: a Python interpreter with our transport."""
+KILL_GRACE_S = 4.0
+"""An incarnation that has not ended this long after a kill is blocked, and its worker is shut down."""
+SHUTDOWN_GRACE_MS = 2_000
+FAILOVER_TIMEOUT_S = 10 * 365 * 86_400.0
+"""The actors' state is in the job's record, which must survive any outage."""
+CHECK_S = 5.0
+IDLE_S = 60.0
+"""The supervisor of an empty namespace ends after this time. The next program submits it again."""
+MAX_SHAPES = 20
+"""Limit on the kinds of waiting actors that are declared as demand."""
+_ORDERS = msgspec.json.Decoder(Order | Show)
+_FROM_WORKER = msgspec.msgpack.Decoder(FromWorker)
+
+
+class NamespaceSpec(msgspec.Struct, frozen=True):
+    """The spec of a supervisor's job."""
+
+    namespace: Name
+    role: str = "*"
+
+
+class ActorSupervisor(Framework):
+    """Launches the incarnations that its `Directory` needs, and answers programs and workers."""
+
+    def __init__(self, spec: NamespaceSpec) -> None:
+        self.name = f"actors-{spec.namespace}"
+        self.roles = (spec.role,)
+        self.labels = {"mesos-actor/kind": "actors"}
+        self.failover_timeout_s = FAILOVER_TIMEOUT_S
+        self.directory = Directory({}, self.persist, 0)
+        #: The names for which offers were asked; None: nothing was declared on this connection.
+        self._declared: list[str] | None = None
+        self._killed_s: dict[str, float] = {}
+        self._used_s = 0.0
+        #: The tasks of which neither the leader nor their workers have said anything on this connection.
+        self._unheard: dict[str, None] = {}
+
+    def on_start(self) -> None:
+        self.directory = Directory(self.kept, self.persist, self.now_s)
+        self._used_s = self.now_s
+        self.set_timer("check", CHECK_S)
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        if launched := self.directory.launched:
+            self.reconcile({task_id: entry.agent_id for task_id, entry in launched.items()})
+        for task_id, entry in launched.items():
+            self.message(entry.agent_id, entry.executor_id, encode(Remind(task_id)))
+        self._declared, self._unheard = None, dict.fromkeys(launched)
+        self.set_timer("unheard", LEASE_S + LEASE_MARGIN_S)
+        self.set_timer("act", 0)
+
+    def on_instruction(self, instruction: Instruction) -> None:
+        try:
+            order = _ORDERS.decode(instruction.data)
+            if isinstance(order, Show):
+                actors = [one.info for one in self.directory.locate(self.directory.entries)]
+                self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
+                return
+            if isinstance(order, Spawn) and order.role != self.roles[0]:
+                text = f"{self.name} has the role {self.roles[0]!r}, not {order.role!r}"
+                raise InvalidInput(f"role: {text}; name that role, or use another namespace")
+            locations = self.directory.obey(order, self.now_s)
+        except (msgspec.DecodeError, UnicodeDecodeError, InvalidInput) as error:
+            self.answer(instruction, ok=False, reason="invalid", text=str(error))
+        except Unavailable as error:
+            self.answer(instruction, ok=False, reason="busy", text=str(error))
+        else:
+            self._used_s = self.now_s
+            self.answer(instruction, data=msgspec.json.encode({"locations": locations}))
+            if not isinstance(order, Locate):
+                self.set_timer("act", 0)
+
+    def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
+        try:
+            message = _FROM_WORKER.decode(data)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            self.shut_down_executor(agent_id, executor_id)  # its actors fail, and their supervision applies
+        else:
+            self._unheard.pop(message.task_id, None)
+            self.message(agent_id, executor_id, encode(self.directory.on_worker(executor_id, message, self.now_s)))
+
+    def on_update(self, status: Status) -> None:
+        self._unheard.pop(status.task_id, None)
+        if status.task_id not in self.directory.launched:
+            if status.agent_id and must_be_killed(status.state):
+                self.kill(status.task_id, status.agent_id)
+        elif is_over(status):
+            is_confirmed = status.source is not Source.MASTER and is_terminal(status.state)
+            reason = status.data.decode(errors="replace") or status.message or f"its task is {status.state}"
+            self._on_ended(status.task_id, status.state, reason, is_confirmed)
+
+    def _on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool) -> None:
+        self.directory.on_ended(task_id, state, reason, is_confirmed, self.now_s)
+        self._killed_s.pop(task_id, None)
+        self._declared = None
+        self.set_timer("act", 0)
+
+    def on_timer(self, name: str) -> None:
+        if name == "unheard" and self.connected:
+            # A new leader waits ten minutes for a missing agent. The lease makes it safe to move on sooner.
+            for task_id in self._unheard:
+                self._on_ended(task_id, TaskState.UNREACHABLE, "its agent has not found the new leader", False)
+            self._unheard = {}
+        elif name == "check":
+            self.set_timer("check", CHECK_S)
+            self.directory.expire_owners(self.now_s)
+            if not self.directory.is_empty:
+                self._used_s = self.now_s
+            elif self.now_s - self._used_s > IDLE_S:
+                self.stop()
+                return
+        if self.connected:
+            self._kill_unwanted()
+            self._declare()
+
+    def _kill_unwanted(self) -> None:
+        for task_id, entry in self.directory.launched.items():
+            if entry.fate and task_id not in self._killed_s:
+                self._killed_s[task_id] = self.now_s
+                self.kill(task_id, entry.agent_id, KILL_GRACE_S)
+                self.set_timer("overdue", KILL_GRACE_S + 0.001)
+            elif entry.fate and self.now_s - self._killed_s[task_id] > KILL_GRACE_S:
+                self.shut_down_executor(entry.agent_id, entry.executor_id)
+
+    # -- placement ----------------------------------------------------------------------------------------------------
+
+    def _declare(self) -> None:
+        """Ask for offers if the waiting actors have changed."""
+        if (at_s := self.directory.next_start_s(self.now_s)) is not None:
+            self.set_timer("delayed", at_s - self.now_s + 0.001)
+        waiting = self.directory.startable(self.now_s)
+        names = [entry.name for entry in waiting]
+        if names == self._declared:
+            return
+        has_new, self._declared = not set(names) <= set(self._declared or ()), names
+        self.request_demand(
+            with_constraints(
+                (Demand(Role(self.roles[0]), shape, count, spread), map(parse_constraint, constraints))
+                for (shape, constraints, spread), count in _shapes(waiting)
+            )
+        )
+        if not names:
+            self.suppress()
+        elif has_new:
+            for name in names:
+                self.directory.waits_for.setdefault(name, f"no offer has come yet; see: mesos-actor why {self.name}")
+            self.revive()
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        sites = [_Site(offer) for offer in offers]
+        by_agent = {site.offer.agent_id: site for site in sites}
+        for entry in self.directory.launched.values():
+            if site := by_agent.get(AgentId(entry.agent_id)):
+                site.note(entry, entry.executor_id in site.offer.executor_ids)
+        why = ""
+        for entry in self.directory.startable(self.now_s):
+            for site in sorted(sites, key=partial(_Site.rank, group=entry.spec.group)):
+                if not (why := site.place(entry, self.directory)):
+                    break
+                self.directory.waits_for[entry.name] = why
+        for site in sites:
+            if site.tasks:
+                self.accept(site.offer, site.tasks)
+            else:
+                self.decline(site.offer, why=why)
+        self._declare()
+
+    def progress(self, now_s: float) -> Progress:
+        """Return the numbers of actors, for `status` and the web page."""
+        entries, waiting = self.directory.entries.values(), self.directory.startable(now_s)
+        running = len(self.directory.launched)
+        return Progress(
+            wanted=sum(entry.is_wanted for entry in entries),
+            running=running,
+            ready=running,
+            failed=sum(entry.fate == "failed" for entry in entries),
+            pending=tuple(Pending("", count, shape, texts) for (shape, texts, _), count in _shapes(waiting)),
+            faults=(Fault("unplaced", len(waiting)),) if waiting else (),
+        )
+
+
+def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...], bool], int]]:
+    """Count the actors by their resources, their constraints, and whether they are spread."""
+    shapes = ((one.spec.resources + WORKER_RESOURCES, one.spec.constraints, bool(one.spec.group)) for one in entries)
+    return Counter(shapes).most_common(MAX_SHAPES)
+
+
+class _Site:
+    """An offer that is being filled, and the actors on its agent."""
+
+    def __init__(self, offer: Offer) -> None:
+        self.offer = offer
+        self.tasks: list[Task] = []
+        self._free = offer.resources
+        self._members: Counter[str | None] = Counter()
+        #: What actors must have in common to share a worker -> an actor in such a worker.
+        self._shared: dict[object, Entry] = {}
+
+    def note(self, entry: Entry, has_worker: bool) -> None:
+        """Count an actor on this agent."""
+        self._members[entry.spec.group] += entry.spec.group is not None
+        if entry.spec.shared and has_worker:
+            self._shared[entry.modules, entry.spec.lane_ports] = entry
+
+    def rank(self, group: str | None) -> tuple[int, int]:
+        """Lower is better: members of a group avoid each other, and then the most free cpus win."""
+        return self._members[group], -self._free.scalar("cpus")
+
+    def place(self, entry: Entry, directory: Directory) -> str:
+        """Add the task of the actor's next incarnation, or return why it does not fit."""
+        spec, offer = entry.spec, self.offer
+        if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
+            return unmet
+        neighbour = self._shared.get((entry.modules, spec.lane_ports)) if spec.shared else None
+        overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
+        share = None if overhead is None else (self._free - overhead).take(spec.resources)
+        if overhead is None or share is None:
+            return f"it needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
+        self._free = self._free - overhead - share
+        worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
+        executor = ExecutorInfo(ExecutorId(worker[0]), WORKER, worker[1], SHUTDOWN_GRACE_MS)
+        data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports))
+        self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))
+        directory.launch(entry, offer.agent_id, offer.hostname, *worker)
+        self.note(entry, True)
+        return ""
+
+
+def supervisor_of(spec: object) -> ActorSupervisor:
+    """Return the scheduler of a job of the kind `actors`. Raises InvalidInput for an invalid spec."""
+    try:
+        return ActorSupervisor(msgspec.convert(spec, NamespaceSpec))
+    except msgspec.ValidationError as error:
+        raise InvalidInput(f"the namespace's spec is invalid: {error}") from None

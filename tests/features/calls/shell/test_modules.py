@@ -1,0 +1,82 @@
+"""Which modules travel with calls: those of the program's own directory."""
+
+from __future__ import annotations
+
+import io
+import sys
+import types
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.features.calls.shell import modules as call_modules
+from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.protocol.errors import InvalidInput
+
+
+@pytest.fixture
+def program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The directory of a script that runs, as far as `sys.modules` tells."""
+    files = {
+        "script.py": "import helper, os, mesos_actor\ndef late():\n    from package.sub import deep\n    import gone\n",
+        "helper.py": "x = 1",
+        "package/__init__.py": "from . import beside",
+        "package/beside.py": "",
+        "package/sub/deep.py": "from ..beside import name\nfrom ...above import x",
+        "mesos_actor.py": "",
+        "loaded.py": "",
+        "not_imported.py": "",
+        "site-packages/installed.py": "",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.setitem(sys.modules, "__main__", module("__main__", tmp_path / "script.py"))
+    monkeypatch.setitem(sys.modules, "loaded", module("loaded", tmp_path / "loaded.py"))
+    monkeypatch.setitem(sys.modules, "installed", module("installed", tmp_path / "site-packages" / "installed.py"))
+    return tmp_path
+
+
+def module(name: str, path: Path) -> types.ModuleType:
+    made = types.ModuleType(name)
+    made.__file__ = str(path)
+    return made
+
+
+def names(own: OwnModules) -> list[str]:
+    content, _ = own.archive()
+    return zipfile.ZipFile(io.BytesIO(content.read(0, content.size_bytes))).namelist()
+
+
+def test_what_the_script_imports_from_beside_it_travels(program: Path) -> None:
+    found = names(OwnModules())
+
+    assert found == ["helper.py", "loaded.py", "package/__init__.py", "package/beside.py", "package/sub/deep.py"]
+
+
+def test_a_change_makes_another_archive_and_nothing_else_does(program: Path) -> None:
+    own = OwnModules()
+    first = own.archive()
+    assert own.archive() is first
+    assert OwnModules().archive()[1] == first[1]
+
+    (program / "helper.py").write_text("x = 22")
+
+    assert own.archive()[1] != first[1]
+
+
+def test_a_program_without_modules_of_its_own_sends_none(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "loaded")
+    (program / "script.py").write_text("import os")
+
+    content, name = OwnModules().archive()
+
+    assert (content.size_bytes, name) == (0, "")
+
+
+def test_modules_past_the_bound_are_refused_by_name(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(call_modules, "MAX_MODULES_BYTES", 10)
+
+    with pytest.raises(InvalidInput, match="at most 10 travel with a call; install them"):
+        OwnModules().archive()

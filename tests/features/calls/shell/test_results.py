@@ -1,0 +1,97 @@
+"""Exceptions of calls arrive as themselves, whatever their authors did."""
+
+from __future__ import annotations
+
+import subprocess
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesos_actor.features.calls.shell.results import RemoteTraceback, opened, raised
+from mesos_actor.features.calls.shell.wire import WorkerSettings
+
+
+class Forwards(Exception):
+    """Gives its base something else than it got."""
+
+    def __init__(self, response: Any) -> None:
+        super().__init__(response.status)
+
+
+class ByKeyword(Exception):
+    def __init__(self, *, status: int) -> None:
+        super().__init__(f"status {status}")
+        self.status = status
+
+
+class OfSystem(OSError):
+    def __init__(self, path: str) -> None:
+        super().__init__(5, "broken", path)
+        self.path = path
+
+
+class Holds(ValueError):
+    """Its arguments and attributes may be anything."""
+
+    def __init__(self, text: str, thing: object) -> None:
+        super().__init__(text, thing)
+        self.thing = thing
+        self.code = 7
+
+
+class Reduces(Holds):
+    def __reduce__(self) -> Any:
+        raise TypeError("never pickled")
+
+
+class Response:
+    status = 404
+
+
+def there_and_back(error: BaseException, directory: Path) -> BaseException:
+    try:
+        raise error
+    except BaseException as caught:  # noqa: BLE001
+        result, _ = raised(caught, directory / "result", WorkerSettings((3, 11), 1))
+    _, found = opened([result])
+    assert found is not None and isinstance(found.__cause__, RemoteTraceback)
+    return found
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        ValueError("x", 1),
+        Forwards(Response()),
+        ByKeyword(status=404),
+        OfSystem("/x"),
+        FileNotFoundError(2, "gone", "/x"),
+        subprocess.CalledProcessError(3, ["sh"], b"out"),
+        UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad"),
+        KeyError("k"),
+    ],
+    ids=lambda error: type(error).__name__,
+)
+def test_an_exception_has_its_class_arguments_and_attributes(error: BaseException, tmp_path: Path) -> None:
+    found = there_and_back(error, tmp_path)
+
+    assert type(found) is type(error)
+    assert (str(found), found.args, vars(found)) == (str(error), error.args, vars(error))
+
+
+@pytest.mark.parametrize("kind", [Holds, Reduces])
+def test_what_cannot_be_pickled_is_left_out_of_an_exception(kind: type[Holds], tmp_path: Path) -> None:
+    found = there_and_back(kind("text", threading.Lock()), tmp_path)
+
+    assert type(found) is kind
+    assert found.args[0] == "text" and "lock" in found.args[1]
+    assert vars(found) == {"code": 7}
+
+
+def test_the_members_of_a_group_keep_their_classes(tmp_path: Path) -> None:
+    found = there_and_back(ExceptionGroup("several", [ByKeyword(status=1), KeyError(2)]), tmp_path)
+
+    assert isinstance(found, ExceptionGroup)
+    assert [type(member) for member in found.exceptions] == [ByKeyword, KeyError]

@@ -1,0 +1,135 @@
+"""A master's gateway beside the master of `master_world.py`, between a pretended HTTP server and that master."""
+
+from __future__ import annotations
+
+import json
+import random
+from typing import Any, NamedTuple
+
+from mesos_actor.actors.actor import CancelTimer, Context, Log, Send, SetTimer
+from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
+from mesos_actor.protocol.ids import Address, Node, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
+from mesos_actor.protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from tests.actors.master_world import World
+
+MASTER = Address("tcp://m:1/master")
+GATEWAY = Address("peer:gateway/gateway")
+HTTP, HOST = local("http"), local("host")
+HERE = "127.0.0.1:5050"
+JSON = {"content-type": "application/json"}
+
+
+class Answer(NamedTuple):
+    """What an HTTP client gets."""
+
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+    @property
+    def text(self) -> str:
+        return self.body.decode()
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+
+class Cluster:
+    """`world` is the cluster; the gateway's copy of it is up to date before each question."""
+
+    def __init__(self, world: World | None = None, with_page: bool = False) -> None:
+        self.world = world or World()
+        files = {"index.html": b""} if with_page else {}
+        self.gateway = MasterGateway(GatewaySettings(masters=(MASTER,), hostname="master1", page_files=files))
+        self.rng = random.Random(1)
+        self.timers: dict[str, int] = {}
+        self.logs: list[Log] = []
+        self.to_http: list[Message] = []
+        self.leads = True
+        """Whether the master gets what the gateway sends."""
+        self._exchange = 0
+        self._turn("on_start")
+        self.settle()
+
+    def _turn(self, callback: str, *args: Any, principal: str = "cluster") -> None:
+        ctx = Context("gateway", Node("peer:gateway"), self.world.now_us, self.rng)
+        ctx.principal = Principal(principal)
+        getattr(self.gateway, callback)(ctx, *args)
+        for effect in ctx.effects:
+            match effect:
+                case Send(to, message) if to == MASTER and self.leads:
+                    self.world.deliver(GATEWAY, message)
+                case Send(to, message) if to == HOST:
+                    assert isinstance(message, MeasureHost)
+                    load = HostLoad(message.exchange, 0.5, 1.5, 2.5, 2, 1 << 30, 4 << 30)
+                    self._turn("on_message", HOST, load, principal="local")
+                case Send(to, message) if to == HTTP:
+                    self.to_http.append(message)
+                case SetTimer(name, delay_us):
+                    self.timers[name] = self.world.now_us + delay_us
+                case CancelTimer(name):
+                    self.timers.pop(name, None)
+                case Log():
+                    self.logs.append(effect)
+
+    def settle(self) -> None:
+        """Let the gateway hear all that the master has to tell."""
+        while True:
+            self.world.advance(50)
+            answers, self.world.inbox[GATEWAY] = self.world.inbox[GATEWAY], []
+            if not answers:
+                return
+            for message in answers:
+                self._turn("on_message", MASTER, message)
+
+    def advance(self, ms: int) -> None:
+        """Let time pass for both."""
+        until_us = self.world.now_us + ms * 1_000
+        while due := [(at, name) for name, at in self.timers.items() if at <= until_us]:
+            at, name = min(due)
+            del self.timers[name]
+            self.world.advance(max(0, at - self.world.now_us) // 1_000)
+            self._turn("on_timer", name)
+            self.settle()
+        self.world.advance(max(0, until_us - self.world.now_us) // 1_000)
+        self.settle()
+
+    def begin(
+        self, path: str, body: bytes = b"", method: str = "GET", principal: str = "cluster", **headers: str
+    ) -> int:
+        """Ask, and let all follow from it; returns the name of the exchange."""
+        self.settle()
+        self._exchange += 1
+        path, _, query = path.partition("?")
+        known = {name.replace("_", "-"): value for name, value in headers.items()}
+        request = HttpRequest(self._exchange, method, path, query, known, body, False, Principal(principal), HERE)
+        self._turn("on_message", HTTP, request, principal="local")
+        self.settle()
+        return self._exchange
+
+    def ask(
+        self, path: str, body: bytes = b"", method: str = "GET", principal: str = "cluster", **headers: str
+    ) -> Answer:
+        """Ask, and get the answer."""
+        exchange = self.begin(path, body, method, principal, **headers)
+        (found,) = (one for one in self.to_http if isinstance(one, HttpResponse) and one.exchange == exchange)
+        self.to_http.remove(found)
+        return Answer(found.status, dict(found.headers), found.body)
+
+    def call(self, kind: str, payload: Any = None, principal: str = "cluster") -> Answer:
+        """A call of the operator API."""
+        call = {"type": kind} if payload is None else {"type": kind, kind.lower(): payload}
+        return self.ask("/api/v1", json.dumps(call).encode(), "POST", principal, content_type="application/json")
+
+    def told(self, exchange: int) -> list[dict[str, Any]]:
+        """What was told in a stream since the last time."""
+        mine = [one for one in self.to_http if getattr(one, "exchange", 0) == exchange]
+        self.to_http = [one for one in self.to_http if one not in mine]
+        chunks = [chunk for one in mine if isinstance(one, HttpChunks) for chunk in one.chunks]
+        return [json.loads(chunk.partition(b"\n")[2]) for chunk in chunks]
+
+    def hang_up(self, exchange: int) -> None:
+        self._turn("on_message", HTTP, HttpGone(exchange), principal="local")

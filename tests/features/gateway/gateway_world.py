@@ -1,0 +1,26 @@
+"""A gateway's mirror beside the master of `master_world.py`."""
+
+from __future__ import annotations
+
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.gateway.mirroring.mirror_events import Event
+from mesos_actor.protocol.messages.watching import Changes
+from mesos_actor.simulation.checks.mirror import differences
+from tests.actors.master_world import World
+
+GATEWAY = "peer:gateway/gateway"
+
+
+def follow(world: World, mirror: Mirror) -> list[Event]:
+    """Let the mirror catch up with the leading master; returns what it was told. It is equal to the tables then."""
+    events: list[Event] = []
+    while True:
+        world.deliver(GATEWAY, mirror.question)
+        world.advance(50)
+        answers = world.take(GATEWAY, Changes)
+        if not answers:
+            break
+        for answer in answers:
+            events += mirror.take(answer)
+    assert differences(mirror.state, world.master) == []
+    return events

@@ -1,0 +1,77 @@
+"""Limits on what strangers and principals can make the HTTP server hold."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+
+import pytest
+
+from mesos_actor.features.gateway.shell import accounts, http_server
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
+from mesos_actor.features.gateway.shell.http_server import HttpServer
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.http import HttpRequest
+from tests.features.gateway.shell.test_http_server import Outlet, post, talk
+
+ALICE, BOB, STRANGER = (post("/", b"", f"User: {name}", close=False) for name in ("alice", "bob", ""))
+UPLOAD = post("/", b"x" * 10_000, "User: alice")
+TRAILER = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX: " + b"x" * (1 << 20)
+
+
+def outlet_of(users: set[str], queue: FairQueue | None = None) -> Outlet:
+    outlet = Outlet()
+    outlet.server = HttpServer(
+        "127.0.0.1", 0, lambda headers, _: Principal("".join(users & {headers.get("user", "")})), queue
+    )
+    return outlet
+
+
+async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:
+    """Send each input on a connection of its own; return which connections the server closes first."""
+    users = {"alice", "bob"}
+    outlet = outlet_of(users)
+    outlet.server.start(outlet)
+    with contextlib.ExitStack() as stack:
+        stack.callback(outlet.server.close)
+        reads = []
+        for data in inputs:
+            reader, writer = await asyncio.open_connection("127.0.0.1", outlet.server.port)
+            stack.callback(writer.close)
+            writer.write(data)
+            if data in (ALICE, BOB, STRANGER):
+                await reader.read(1)
+            reads.append(asyncio.gather(reader.read(), return_exceptions=True))
+        users.discard(revoked)
+        done, _ = await asyncio.wait(reads, timeout=20, return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait(reads)
+    return {reads.index(one) for one in done}
+
+
+@pytest.mark.parametrize(
+    ("inputs", "revoked", "closed"),
+    [
+        pytest.param([ALICE, b"G", STRANGER, STRANGER], "", 1, id="the oldest stranger"),
+        pytest.param([BOB, ALICE, ALICE, ALICE], "", 3, id="a principal's surplus connection"),
+        pytest.param([BOB, UPLOAD[:9_000], UPLOAD[:6_000]], "", 1, id="the largest buffer"),
+        pytest.param([BOB, STRANGER * 10], "", 1, id="a stranger's pipeline"),
+        pytest.param([BOB, TRAILER], "", 1, id="an endless trailer"),
+        pytest.param([BOB, ALICE], "alice", 1, id="a revoked secret"),
+    ],
+)
+def test_only_the_offending_connection_is_closed(
+    monkeypatch: pytest.MonkeyPatch, inputs: list[bytes], revoked: str, closed: int
+) -> None:
+    for name, value in (("MAX_STRANGERS", 2), ("MAX_CONNECTIONS", 2), ("MAX_BUFFERED_BYTES", 5_000)):
+        monkeypatch.setattr(accounts, name, value)
+    monkeypatch.setattr(http_server, "REVIEW_S", 0.01)
+
+    assert asyncio.run(first_closed(inputs, revoked)) == {closed}
+
+
+def test_a_strangers_body_is_discarded() -> None:
+    (request,), _ = talk(UPLOAD, outlet=outlet_of(set()))
+
+    assert isinstance(request, HttpRequest)
+    assert (request.principal, request.body) == ("", b"")

@@ -1,0 +1,252 @@
+"""The HTTP server with real sockets: what clients write, and what becomes of it."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import random
+from collections.abc import Callable
+from unittest.mock import Mock
+
+import pytest
+
+from mesos_actor.features.gateway.shell import http_connection
+from mesos_actor.features.gateway.shell.block_writer import BlockWriter
+from mesos_actor.features.gateway.shell.host import HostLoadPort
+from mesos_actor.features.gateway.shell.http_server import HttpServer
+from mesos_actor.protocol.ids import Address, Node, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
+from mesos_actor.protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
+
+ME = Principal("me")
+
+
+class Outlet:
+    """Takes what the server has to say; `answers` says what comes back for a request."""
+
+    name, node, rng = "http", Node("peer:1"), random.Random(1)
+
+    def __init__(self) -> None:
+        self.server = HttpServer("127.0.0.1", 0, lambda headers, connection: ME)
+        self.said: list[Message] = []
+        self.answers: Callable[[HttpRequest], list[Message]] = lambda request: [HttpResponse(request.exchange, 202)]
+
+    def now_us(self) -> int:
+        return 0
+
+    def send(self, to: Address, message: Message, cause: str = "") -> None:
+        self.said.append(message)
+        if isinstance(message, HttpRequest):
+            asyncio.get_running_loop().call_soon(self._answer, message)
+
+    def _answer(self, request: HttpRequest) -> None:
+        for message in self.answers(request):
+            self.server.on_message(local("gateway"), "", Principal("local"), message)
+
+    def log(self, event: str, level: str = "info", **fields: object) -> None:
+        self.said.append(HttpGone(-1))
+
+    def call_later(self, delay_us: int, fn: Callable[[], None]) -> asyncio.TimerHandle:
+        return asyncio.get_running_loop().call_later(delay_us / 1e6, fn)
+
+
+def talk(*parts: bytes, outlet: Outlet | None = None, until: bytes = b"") -> tuple[list[Message], bytes]:
+    """Say `parts` on one connection; returns what the server was told, and all it answered until it closed, or, with
+    `until`, until it had said that."""
+    end = outlet or Outlet()
+
+    async def main() -> bytes:
+        end.server.start(end)
+        try:
+            reader, writer = await asyncio.open_connection("127.0.0.1", end.server.port)
+            for part in parts:
+                writer.write(part)
+                await writer.drain()
+                await asyncio.sleep(0)
+            answer = await asyncio.wait_for(reader.readuntil(until) if until else reader.read(), 10)
+            writer.close()
+            return answer
+        finally:
+            end.server.close()
+
+    return end.said, asyncio.run(main())
+
+
+def post(path: str, body: bytes, *headers: str, close: bool = True) -> bytes:
+    lines = [f"POST {path} HTTP/1.1", "Host: ", f"Content-Length: {len(body)}", *headers]
+    return "\r\n".join([*lines, *(["Connection: close"] if close else []), "", ""]).encode() + body
+
+
+def test_a_request_is_handed_over_whole_and_answered() -> None:
+    said, answer = talk(*(bytes([byte]) for byte in post("/a%20b?x=1", b"hello", "X-Name: one")))
+
+    (request,) = said
+    assert isinstance(request, HttpRequest)
+    assert (request.method, request.path, request.query) == ("POST", "/a b", "x=1")
+    assert (request.headers["x-name"], request.body, request.principal) == ("one", b"hello", ME)
+    assert answer == b"HTTP/1.1 202 Accepted\r\nDate: Thu, 01 Jan 1970 00:00:00 GMT\r\nContent-Length: 0\r\n\r\n"
+
+
+def test_pipelined_requests_are_answered_in_order() -> None:
+    outlet = Outlet()
+    outlet.answers = lambda request: [HttpResponse(request.exchange, 200, body=request.body)]
+    bodies = [str(number).encode() for number in range(50)]
+    requests = [post("/", body, close=body == bodies[-1]) for body in bodies]
+    said, answer = talk(b"".join(requests), outlet=outlet)
+
+    assert [part.partition(b"\r\n\r\n")[2] for part in answer.split(b"HTTP/1.1 200 OK")[1:]] == bodies
+    assert len(said) == len(bodies)
+
+
+def test_a_stream_is_chunks_of_its_own_in_one_write_and_then_closed() -> None:
+    outlet = Outlet()
+    outlet.answers = lambda request: [
+        HttpResponse(request.exchange, 200, more=True),
+        HttpChunks(request.exchange, (b"one", b"two")),
+        HttpChunks(request.exchange, last=True),
+    ]
+    said, answer = talk(post("/", b"", close=False), outlet=outlet)
+
+    assert answer.endswith(b"Transfer-Encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n")
+    assert len(said) == 1
+
+
+def test_a_second_request_on_a_streams_connection_ends_the_stream() -> None:
+    outlet = Outlet()
+    outlet.answers = lambda request: [HttpResponse(request.exchange, 200, more=True)]
+
+    async def main() -> None:
+        outlet.server.start(outlet)
+        reader, writer = await asyncio.open_connection("127.0.0.1", outlet.server.port)
+        writer.write(post("/", b"", close=False))
+        await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 10)
+        writer.write(post("/", b"", close=False))
+        assert await asyncio.wait_for(reader.read(), 10) == b""
+        writer.close()
+        outlet.server.close()
+
+    asyncio.run(main())
+    assert [type(message) for message in outlet.said] == [HttpRequest, HttpGone]
+
+
+def test_a_client_that_goes_away_is_told_of() -> None:
+    outlet = Outlet()
+    outlet.answers = lambda request: [HttpResponse(request.exchange, 200, more=True)]
+    _, answer = talk(post("/", b"", close=False), outlet=outlet, until=b"chunked\r\n\r\n")
+
+    assert answer.startswith(b"HTTP/1.1 200 OK")
+    assert outlet.said[-1] == HttpGone(1)
+
+
+def test_a_body_of_records_is_handed_over_while_it_comes() -> None:
+    outlet = Outlet()
+    outlet.answers = lambda request: []
+    head = b"POST / HTTP/1.1\r\nHost: \r\nContent-Type: application/recordio\r\nTransfer-Encoding: chunked\r\n\r\n"
+
+    async def main() -> None:
+        outlet.server.start(outlet)
+        _, writer = await asyncio.open_connection("127.0.0.1", outlet.server.port)
+        for part in (head, b"3\r\none\r\n", b"0\r\n\r\n"):
+            writer.write(part)
+            known = len(outlet.said)
+            while len(outlet.said) == known:
+                await asyncio.sleep(0.001)
+        writer.close()
+        outlet.server.close()
+
+    asyncio.run(asyncio.wait_for(main(), 10))
+    assert [type(message) for message in outlet.said[:3]] == [HttpRequest, HttpBody, HttpBody]
+    assert outlet.said[1:3] == [HttpBody(1, b"one"), HttpBody(1, b"", last=True)]
+
+
+@pytest.mark.parametrize("plain", [b"hello", b""])
+def test_packed_bodies_are_unpacked(plain: bytes) -> None:
+    said, _ = talk(post("/", gzip.compress(plain), "Content-Encoding: gzip"))
+
+    assert isinstance(said[0], HttpRequest)
+    assert said[0].body == plain
+
+
+def test_what_is_too_large_is_refused_before_it_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_connection, "MAX_BODY_BYTES", 1_000)
+    cases = {
+        "a body": post("/", b"x" * 1_001),
+        "a packed body": post("/", gzip.compress(b"x" * 100_000), "Content-Encoding: gzip"),
+        "a header": post("/", b"", f"X-Long: {'x' * (http_connection.MAX_HEADER_BYTES + 1)}"),
+    }
+    answers = {name: talk(request) for name, request in cases.items()}
+
+    assert {name: (said, answer[:12]) for name, (said, answer) in answers.items()} == {
+        "a body": ([], b"HTTP/1.1 413"),
+        "a packed body": ([], b"HTTP/1.1 400"),
+        "a header": ([], b"HTTP/1.1 431"),
+    }
+
+
+def test_what_is_no_http_is_closed_without_an_answer() -> None:
+    assert talk(b"\x00\x01\x02\r\n\r\n") == ([], b"")
+
+
+@pytest.mark.parametrize(
+    ("accepted", "length", "packed"),
+    [
+        ("gzip, deflate", 1_024, True),
+        ("*", 1_024, True),
+        ("gzip", 1_023, False),
+        ("deflate", 1_024, False),
+        ("gzip;q=0", 1_024, False),
+    ],
+)
+def test_a_long_answer_is_packed_for_who_takes_that(accepted: str, length: int, packed: bool) -> None:
+    outlet = Outlet()
+    outlet.answers = lambda request: [HttpResponse(request.exchange, 200, body=b"x" * length)]
+
+    _, answer = talk(post("/", b"", f"Accept-Encoding: {accepted}"), outlet=outlet)
+
+    head, _, body = answer.partition(b"\r\n\r\n")
+    assert (b"Content-Encoding: gzip" in head) is packed
+    assert f"Content-Length: {len(body)}".encode() in head
+    assert (gzip.decompress(body) if packed else body) == b"x" * length
+
+
+def test_the_host_tells_what_it_has() -> None:
+    outlet, port = Outlet(), HostLoadPort()
+    port.start(outlet)
+    port.on_message(local("gateway"), "", Principal("local"), MeasureHost(7))
+    port.on_message(Address("tcp://h:1/x"), "", Principal("alice"), MeasureHost(8))
+
+    load = outlet.said[0]
+    assert isinstance(load, HostLoad)
+    assert load.exchange == 7 and load.cpus > 0 and 0 < load.mem_free_bytes < load.mem_total_bytes
+    assert outlet.said[1:] == [HttpGone(-1)]
+
+
+BLOCKS = tuple(random.Random(number).randbytes(100_000) for number in range(60))
+
+
+@pytest.mark.parametrize("encoding", ["identity", "gzip"])
+def test_blocks_are_written_in_many_iterations_and_before_the_next_response(
+    encoding: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    outlet, take = Outlet(), Mock(side_effect=BlockWriter._take)
+    monkeypatch.setattr(BlockWriter, "_take", lambda writer: take(writer))
+    outlet.answers = lambda one: [HttpResponse(one.exchange, 200, body=one.body, blocks=() if one.body else BLOCKS)]
+    _, answer = talk(post("/", b"", f"Accept-Encoding: {encoding}", close=False) + post("/", b"next"), outlet=outlet)
+
+    head, _, rest = answer.partition(b"\r\n\r\n")
+    length = int(head.partition(b"Content-Length: ")[2].split()[0])
+    assert (gzip.decompress(rest[:length]) if encoding == "gzip" else rest[:length]) == b"".join(BLOCKS)
+    assert rest[length:].startswith(b"HTTP/1.1 200") and rest.endswith(b"next") and take.call_count >= 20
+
+
+def test_a_chunk_in_blocks_precedes_later_chunks_and_the_end() -> None:
+    outlet = Outlet()
+    outlet.answers = lambda one: [
+        HttpResponse(one.exchange, 200, more=True),
+        HttpChunks(one.exchange, (b"a",), blocks=BLOCKS),
+        HttpChunks(one.exchange, (b"b",), last=True),
+    ]
+    _, answer = talk(post("/", b""), outlet=outlet)
+
+    assert answer.endswith(b"\r\n\r\n%x\r\n%b\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n" % (6_000_000, b"".join(BLOCKS)))

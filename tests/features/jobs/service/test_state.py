@@ -1,0 +1,211 @@
+"""A service, walked through by hand."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.features.jobs.service import state as service_state
+from mesos_actor.features.jobs.service.copies import HARMLESS_US
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.specs.jobs import ServiceSpec, service_spec
+from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
+from mesos_actor.protocol.message_sizes import task_bytes
+from mesos_actor.protocol.messages.values import Offer, Status
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import Reason, Source, TaskState
+
+S = 1_000_000
+
+
+def spec(**fields: Any) -> ServiceSpec:
+    return service_spec({"name": "web", "command": ["serve"], "instances": 3, "mem": 0, "ports": 1, **fields})
+
+
+def offer() -> Offer:
+    resources = Resources.parse("cpus:8;ports:[100-199]")
+    return Offer(offer_id=OfferId("o"), agent_id=AgentId("a"), hostname="h", role=Role("*"), resources=resources)
+
+
+def note(service: ServiceState, task_id: str, state: TaskState, now_us: int, healthy: bool | None = None) -> bool:
+    return service.note(Status(TaskId(task_id), state, Source.AGENT, healthy=healthy), now_us)
+
+
+def running(**fields: Any) -> ServiceState:
+    """Three healthy copies at second 10."""
+    service = ServiceState(spec(**fields))
+    for task in service.place(offer(), S):
+        note(service, task.task_id, TaskState.RUNNING, S)
+    assert service.advance(10 * S) == []
+    return service
+
+
+def test_every_place_gets_a_task_with_a_port_of_its_own() -> None:
+    tasks = ServiceState(spec()).place(offer(), 0)
+
+    assert [task.task_id for task in tasks] == ["web.0.1", "web.1.1", "web.2.1"]
+    assert [task.command.env["PORT0"] for task in tasks if task.command] == ["100", "101", "102"]
+
+
+def test_a_copy_that_dies_is_started_again_after_a_growing_wait() -> None:
+    service = running()
+
+    note(service, "web.1.1", TaskState.FAILED, 10 * S)
+    assert service.place(offer(), 10 * S) == []
+    assert service.next_wake_us(10 * S) == 11 * S
+    (second,) = service.place(offer(), 11 * S)
+    note(service, second.task_id, TaskState.FAILED, 12 * S)
+
+    assert second.task_id == "web.1.2"
+    assert service.next_wake_us(12 * S) == 14 * S
+
+
+@pytest.mark.parametrize("reason", [Reason.AGENT_FULL, Reason.TASK_UNAUTHORIZED])
+@pytest.mark.parametrize("is_update", [False, True])
+def test_a_launch_that_a_bound_refuses_is_repeated_after_a_pause(reason: Reason, is_update: bool) -> None:
+    service = running(instances=1) if is_update else ServiceState(spec(instances=1))
+    if is_update:
+        service.apply(spec(instances=1, command=["new"]))
+        service.advance(10 * S)
+    for now_us in range(10 * S, 20 * S, S):
+        (task,) = service.place(offer(), now_us)
+        service.note(Status(task.task_id, TaskState.DROPPED, Source.AGENT, reason=reason), now_us)
+
+        assert (service.place(offer(), now_us), service.next_wake_us(now_us)) == ([], now_us + S)
+
+
+def test_a_copy_that_lives_for_long_has_not_failed_lately() -> None:
+    service = running(backoff_max="30s")
+    note(service, "web.1.1", TaskState.FAILED, 10 * S)
+    (second,) = service.place(offer(), 11 * S)
+    (copy,) = (copy for copy in service.copies.values() if copy.task_id == second.task_id)
+    note(service, second.task_id, TaskState.RUNNING, 12 * S)
+
+    assert service.failures(copy, 42 * S) == 1
+    assert service.failures(copy, 43 * S) == 0
+    note(service, second.task_id, TaskState.FAILED, 43 * S)
+    assert service.failures(copy, 43 * S) == 1
+    assert service.next_wake_us(43 * S) == 44 * S
+
+
+def test_a_lost_copy_is_replaced_at_once_and_not_wanted_back() -> None:
+    service = running()
+
+    note(service, "web.2.1", TaskState.UNREACHABLE, 10 * S)
+
+    assert [task.task_id for task in service.place(offer(), 10 * S)] == ["web.2.2"]
+    assert not note(service, "web.2.1", TaskState.RUNNING, 11 * S)
+
+
+def test_scaling_replaces_nothing_and_ends_only_what_is_too_many() -> None:
+    service = running()
+
+    service.scale(1)
+    assert service.advance(10 * S) == [("web.1.1", "a"), ("web.2.1", "a")]
+    for task_id in ("web.1.1", "web.2.1"):
+        note(service, task_id, TaskState.KILLED, 11 * S)
+    assert service.place(offer(), 11 * S) == []
+    service.scale(2)
+
+    assert [task.task_id for task in service.place(offer(), 12 * S)] == ["web.1.2"]
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_of_fewer_copies_those_stay_that_work_until_the_first_ones_do(order: str) -> None:
+    service = running(update={"order": order})
+    note(service, "web.0.1", TaskState.FAILED, 10 * S)
+    service.scale(1)
+    assert service.advance(10 * S) == [("web.2.1", "a")]
+    (first,) = service.place(offer(), 11 * S)
+    note(service, first.task_id, TaskState.RUNNING, 11 * S)
+    assert service.advance(12 * S) == []
+    assert service.next_wake_us(12 * S) == 13 * S
+
+    assert service.advance(13 * S) == [("web.1.1", "a")]
+
+
+def test_who_wants_no_copy_gets_none_whatever_works() -> None:
+    service = running()
+    note(service, "web.0.1", TaskState.FAILED, 10 * S)
+    service.scale(0)
+
+    assert len(service.advance(10 * S)) == 2
+
+
+def test_what_is_kept_brings_the_service_back() -> None:
+    service = running()
+    kept = dict(service.take_changes())
+
+    again = ServiceState(spec(instances=99), kept)
+
+    assert sorted(again.launched()) == [("web.0.1", "a"), ("web.1.1", "a"), ("web.2.1", "a")]
+    assert again.spec == spec()
+    assert again.place(offer(), 0) == []
+
+
+def test_removal_ends_every_copy_and_then_the_service() -> None:
+    service = running()
+    service.remove()
+    for task_id, _agent in service.advance(10 * S):
+        assert not service.finished
+        note(service, task_id, TaskState.KILLED, 11 * S)
+
+    assert service.finished
+    assert service.place(offer(), 12 * S) == []
+
+
+def test_no_more_copies_are_launched_at_once_than_one_message_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service_state, "MAX_TASKS_BYTES", 10_000)
+    service = ServiceState(spec(env={"LONG": "y" * 3_500}))
+
+    first, second = service.place(offer(), 0), service.place(offer(), 0)
+
+    assert [task.task_id for task in first + second] == ["web.0.1", "web.1.1", "web.2.1"]
+    assert len(first) == 2
+    assert sum(map(task_bytes, first)) <= 10_000
+
+
+def lose_agents(service: ServiceState, count: int, now: int = 10 * S) -> str:
+    """Let the agent of copy 0 be lost so often; the last task that it had."""
+    task_id = service.copies[0].task_id
+    for number in range(count):
+        task_id = service.copies[0].task_id
+        note(service, task_id, TaskState.UNREACHABLE, now + number)
+        service.place(offer(), now + number)
+    return task_id
+
+
+def test_a_copy_that_may_be_what_ends_its_agents_is_given_up_until_the_service_is_applied_anew() -> None:
+    service = running()
+    lose_agents(service, 2)
+    assert service.copies[0].task_id
+    lose_agents(service, 1)
+
+    assert not service.copies[0].task_id
+    assert "3 agents in a row were lost while they ran it" in service.copies[0].given_up
+    assert service.empty_places(10**15) == []
+    again = ServiceState(spec(), dict(service.take_changes()))
+    assert again.empty_places(10**15) == []
+    assert not again.apply(spec())
+    assert [copy.index for copy in again.empty_places(10**15)] == [0]
+
+
+def test_an_agent_that_comes_back_with_its_copy_was_not_lost() -> None:
+    service = running()
+    last = lose_agents(service, 3)
+    note(service, last, TaskState.RUNNING, 11 * S)
+
+    assert [copy.index for copy in service.empty_places(11 * S)] == [0]
+    assert service.copies[0].agent_losses == 2
+
+
+def test_a_copy_that_lived_for_a_day_has_ended_no_agent() -> None:
+    service = running()
+    for day in range(1, 6):
+        task_id = service.copies[0].task_id
+        note(service, task_id, TaskState.UNREACHABLE, day * 2 * HARMLESS_US)
+        (task,) = service.place(offer(), day * 2 * HARMLESS_US)
+        note(service, task.task_id, TaskState.RUNNING, day * 2 * HARMLESS_US)
+
+    assert service.copies[0].agent_losses == 1

@@ -1,0 +1,362 @@
+"""How another version takes over a service, walked through by hand. Each test begins with copies that run version 0."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.task_state import TaskState
+from tests.features.jobs.service.test_state import S, note, offer, running, spec
+
+BETTER = {"env": {"V": "2"}}
+"""What makes another version of `spec()`."""
+
+
+class Clock:
+    """A service and its time; everything that is launched is told to the agent at once."""
+
+    def __init__(self, service: ServiceState) -> None:
+        self.service = service
+        self.now = 10 * S
+        self.killed: list[str] = []
+        self.launched: list[str] = []
+
+    def step(self, seconds: float = 0, runs: bool = True) -> None:
+        """Let time pass; end what is to end, launch what may be launched, and say that it runs, or has failed."""
+        self.now += round(seconds * S)
+        for task_id, _ in self.service.advance(self.now):
+            self.killed.append(task_id)
+            note(self.service, task_id, TaskState.KILLED, self.now)
+        for task in self.service.place(offer(), self.now):
+            self.launched.append(task.task_id)
+            note(self.service, task.task_id, TaskState.RUNNING if runs else TaskState.FAILED, self.now)
+
+    def versions(self) -> list[int]:
+        return [copy.version for copy in self.service.places() if copy.task_id]
+
+
+def applied(order: str = "start-first", **fields: Any) -> Clock:
+    """A service of three whose spec was just changed."""
+    update = {"order": order, **fields.pop("update", {})}
+    clock = Clock(running(update=update))
+    clock.service.apply(spec(**{**BETTER, "update": update, **fields}))
+    return clock
+
+
+def test_a_copy_is_ended_once_its_replacement_is_healthy() -> None:
+    clock = applied()
+    for index in range(3):
+        clock.step()
+        clock.step(1.9)
+        assert (clock.killed, clock.launched[index:]) == ([f"web.{i}.1" for i in range(index)], [f"web.{index}.2"])
+        clock.step(0.1)
+
+    assert clock.killed == ["web.0.1", "web.1.1", "web.2.1"]
+    assert clock.versions() == [1, 1, 1]
+    clock.step(100)
+    assert len(clock.launched) == 3
+
+
+def test_as_many_are_replaced_at_a_time_as_is_asked() -> None:
+    clock = applied(update={"parallel": 2})
+    clock.step()
+    assert clock.launched == ["web.0.2", "web.1.2"]
+    clock.step(2)
+
+    assert clock.killed == ["web.0.1", "web.1.1"]
+
+
+def test_where_there_is_no_room_for_one_more_a_copy_is_ended_first() -> None:
+    clock = applied("stop-first")
+    for index in range(3):
+        assert clock.service.place(offer(), clock.now) == []
+        clock.step()
+        assert clock.killed == [f"web.{i}.1" for i in range(index + 1)]
+        assert clock.launched == [f"web.{i}.2" for i in range(index + 1)]
+        clock.step(1.9)
+        assert len(clock.killed) == index + 1
+        clock.now += S // 10
+
+    clock.step()
+    assert clock.versions() == [1, 1, 1]
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_an_update_stops_when_its_version_does_not_come_up(order: str) -> None:
+    clock = applied(order)
+    for _ in range(100):
+        clock.step(1, runs=False)
+        if clock.service.trial.stopped:
+            break
+
+    assert clock.service.trial.stopped == "web.0.4 FAILED: "
+    assert clock.killed == (["web.0.1"] if order == "stop-first" else [])
+    clock.step(1)
+    assert clock.versions() == [0, 0, 0]
+    clock.step(10_000)
+    assert clock.launched == ["web.0.2", "web.0.3", "web.0.4", *(["web.0.5"] if order == "stop-first" else [])]
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_an_update_waits_for_room_but_not_with_an_empty_place(order: str) -> None:
+    """No agent is big enough: the offers that come are too small for the new version, and not for the one before."""
+    clock = applied(order, cpus=1_000)
+    clock.step()
+    assert clock.service.progress(clock.now)["waiting"] == (order == "start-first" or 1)
+    clock.step(299)
+    assert len(clock.versions()) == (3 if order == "start-first" else 2)
+    clock.step(1)
+    clock.step()
+
+    assert clock.versions() == [0, 0, 0]
+    assert ("did not run within 5m" in clock.service.trial.stopped) is (order == "stop-first")
+
+
+def test_a_replacement_that_never_begins_to_run_stops_the_update() -> None:
+    clock = applied()
+    clock.service.advance(clock.now)
+    (task,) = clock.service.place(offer(), clock.now)
+    clock.step(300)
+
+    assert clock.service.trial.stopped == "web.0.2 did not run within 5m (update.start_within)"
+    assert clock.killed == [task.task_id]
+
+
+def test_a_copy_that_is_lost_during_an_update_is_replaced_by_what_ran_there() -> None:
+    clock = applied()
+    clock.step(runs=False)
+    note(clock.service, "web.2.1", TaskState.UNREACHABLE, clock.now)
+    clock.step()
+
+    assert clock.launched == ["web.0.2", "web.2.2"]
+    assert clock.versions() == [0, 0, 0]
+
+
+def test_what_never_ran_has_nothing_to_lose_and_its_backoff_ends_with_it() -> None:
+    clock = Clock(ServiceState(spec(backoff=1_000, backoff_max=1_000)))
+    clock.step(runs=False)
+    clock.service.apply(spec(**BETTER))
+    clock.step()
+
+    assert clock.launched == ["web.0.1", "web.1.1", "web.2.1", "web.0.2", "web.1.2", "web.2.2"]
+    assert clock.versions() == [1, 1, 1]
+
+
+def test_a_correction_of_what_ran_well_once_and_now_fails_runs_at_once() -> None:
+    clock = Clock(running(backoff=1_000, backoff_max=1_000))
+    for index in range(3):
+        note(clock.service, f"web.{index}.1", TaskState.FAILED, clock.now)
+    clock.service.apply(spec(**BETTER, backoff=1_000, backoff_max=1_000))
+    clock.step()
+    clock.step(2)
+
+    assert clock.launched == ["web.0.2", "web.1.2", "web.2.2"]
+    assert clock.versions() == [1, 1, 1]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"instances": 4},
+        {"labels": {"owner": "me"}},
+        {"update": {"parallel": 2}},
+        {"backoff": 7, "backoff_max": 9, "failover_timeout": 5, "max_agent_losses": 7},
+        {"mem": "0MiB", "cpus": "1.0", "kill_grace": "3s"},
+    ],
+    ids=str,
+)
+def test_what_concerns_no_task_replaces_none(fields: dict[str, Any]) -> None:
+    clock = Clock(running())
+
+    assert not clock.service.apply(spec(**fields))
+    clock.step(100)
+    assert clock.killed == []
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"command": ["other"]},
+        {"cpus": 2},
+        {"ports": 2},
+        {"constraints": ["hostname==h"]},
+        {"limits": {"cpus": 2}},
+        {"container": {"network": "bridge", "publish": ["PORT0:80"]}},
+        {"kill_grace": 9},
+    ],
+    ids=str,
+)
+def test_what_concerns_the_tasks_replaces_them(fields: dict[str, Any]) -> None:
+    assert Clock(running()).service.apply(spec(**fields))
+
+
+def test_it_goes_back_to_what_ran_well_and_ends_nothing_that_still_runs_it() -> None:
+    clock = applied()
+    clock.step()
+    clock.step(2)
+    clock.step(1, runs=False)
+    assert clock.versions() == [1, 0, 0]
+
+    clock.service.scale(2)
+    clock.service.roll_back()
+    clock.step()
+    clock.step(2)
+
+    assert clock.versions() == [0, 0]
+    assert clock.service.spec == spec(instances=2, update={"order": "start-first"})
+    assert clock.killed[-1] == "web.0.2"
+    assert "web.1.1" not in clock.killed
+
+
+def test_applying_the_former_spec_again_is_going_back() -> None:
+    clock = applied(cpus=1_000)
+    clock.step()
+    clock.service.apply(spec())
+    clock.step(100)
+
+    assert (clock.killed, clock.launched, clock.versions()) == ([], [], [0, 0, 0])
+
+
+def test_there_is_no_going_back_to_what_never_ran_well() -> None:
+    service = ServiceState(spec())
+    service.apply(spec(**BETTER))
+
+    with pytest.raises(InvalidInput, match="no other version of web has run well"):
+        service.roll_back()
+
+
+def test_another_attempt_ends_every_wait() -> None:
+    clock = applied(backoff=1_000, backoff_max=1_000)
+    clock.step(runs=False)
+    clock.step(900)
+    assert clock.launched == ["web.0.2"]
+    clock.service.retry()
+    clock.step()
+
+    assert clock.launched == ["web.0.2", "web.0.3"]
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_restart_replaces_every_task_by_its_like(order: str) -> None:
+    clock = Clock(running(update={"order": order}))
+    clock.service.restart()
+    for _ in range(8):
+        clock.step(1)
+
+    assert clock.killed == ["web.0.1", "web.1.1", "web.2.1"]
+    assert clock.launched == ["web.0.2", "web.1.2", "web.2.2"]
+    assert clock.versions() == [0, 0, 0]
+
+
+def test_a_copy_that_ends_during_its_restart_is_succeeded_at_once() -> None:
+    clock = Clock(running())
+    clock.service.restart()
+    clock.step()
+    note(clock.service, "web.0.1", TaskState.FAILED, clock.now)
+    clock.step(1)
+
+    assert (clock.launched, clock.killed) == (["web.0.2", "web.1.2"], [])
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_an_update_outlives_its_scheduler(order: str) -> None:
+    """Started again after every step, with nothing but what it kept, the service comes to the same end."""
+    clock = applied(order)
+    kept: dict[str, bytes] = {}
+    for _ in range(12):
+        clock.step(1)
+        for key, data in clock.service.take_changes():
+            kept.pop(key, None)
+            if data is not None:
+                kept[key] = data
+        clock.service = ServiceState(spec(), kept)
+
+    assert clock.versions() == [1, 1, 1]
+    assert clock.killed == ["web.0.1", "web.1.1", "web.2.1"]
+    clock.service.roll_back()
+    assert clock.service.version == 0
+
+
+def test_an_agent_that_calls_a_replacement_unhealthy_holds_the_update_up() -> None:
+    clock = applied()
+    clock.step()
+    note(clock.service, "web.0.2", TaskState.RUNNING, clock.now, healthy=False)
+    clock.step(100)
+    assert clock.killed == []
+    note(clock.service, "web.0.2", TaskState.RUNNING, clock.now, healthy=True)
+    clock.step(2)
+
+    assert clock.killed == ["web.0.1"]
+
+
+def test_a_version_that_comes_up_and_fails_later_goes_no_further() -> None:
+    """Each of its tasks runs for 3 s, and is healthy after 2."""
+    clock = applied(instances=3)
+    for _ in range(100):
+        clock.step(0.5)
+        for copy in clock.service.places():
+            if copy.version == 1 and copy.running_since_us and clock.now - copy.running_since_us >= 3 * S:
+                note(clock.service, copy.task_id, TaskState.FAILED, clock.now)
+
+    assert "FAILED" in clock.service.trial.stopped
+    assert clock.versions() == [0, 0, 0]
+    assert {"web.1.1", "web.2.1"}.isdisjoint(clock.killed)
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_copies_that_are_wanted_again_begin_with_the_version_of_today(order: str) -> None:
+    clock = Clock(running(update={"order": order}))
+    clock.service.scale(1)
+    clock.step()
+    clock.service.apply(spec(**BETTER, instances=2, update={"order": order}))
+    for _ in range(9):
+        clock.step(1)
+    clock.service.scale(3)
+    clock.step()
+
+    assert len(clock.launched) == 3
+    assert clock.versions() == [1, 1, 1]
+
+
+def test_copies_that_are_wanted_again_do_not_begin_with_a_version_that_does_not_come_up() -> None:
+    clock = applied(instances=1)
+    for _ in range(10):
+        clock.step(1, runs=False)
+    assert clock.service.trial.stopped
+    clock.service.scale(5)
+    clock.step()
+
+    assert clock.versions() == [0, 0, 0, 0, 0]
+
+
+def test_copies_that_become_fewer_with_an_update_stay_until_it_is_done() -> None:
+    clock = applied(instances=1)
+    clock.step()
+    assert clock.killed == []
+    clock.step(2)
+
+    assert clock.killed == ["web.0.1", "web.1.1", "web.2.1"]
+    assert clock.versions() == [1]
+
+
+def test_going_back_restores_the_number_that_the_update_has_changed() -> None:
+    clock = applied(instances=1)
+    for _ in range(10):
+        clock.step(1, runs=False)
+    clock.service.roll_back()
+    clock.step(100)
+
+    assert clock.versions() == [0, 0, 0]
+    assert clock.killed == []
+
+
+def test_an_operator_who_scales_is_obeyed_during_an_update() -> None:
+    clock = applied(instances=2)
+    clock.step()
+    clock.service.scale(1)
+    clock.step()
+
+    assert clock.killed == ["web.1.1", "web.2.1"]

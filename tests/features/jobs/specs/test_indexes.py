@@ -1,0 +1,17 @@
+"""Indexes are read as they are written."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mesos_actor.features.jobs.specs.indexes import index_texts, parse_indexes
+
+
+def test_neighbours_are_written_as_ranges() -> None:
+    assert index_texts({7, 1, 2, 3, 9}) == ["1-3", "7", "9"]
+
+
+@given(st.frozensets(st.integers(0, 99)))
+def test_what_is_written_is_read_back(indexes: frozenset[int]) -> None:
+    assert parse_indexes(index_texts(indexes), 100, "x") == indexes

@@ -1,0 +1,138 @@
+"""Cron jobs in a simulated cluster, their specs, and their schedules around changes of the clocks."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+from mesos_actor.features.jobs.cron import Cron
+from mesos_actor.features.jobs.hosting.runner import make_scheduler
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from tests.features.jobs.job_cluster import instruct, submit
+
+
+def spec(lasts_s: int = 1, **fields: Any) -> dict[str, Any]:
+    return {"name": "c", "schedule": "* * * * *", "task": [{"name": "t", "command": ["sleep", str(lasts_s)]}], **fields}
+
+
+def started(lasts_s: int = 1, **fields: Any) -> tuple[SimCluster, FrameworkId]:
+    """Return a cluster at 30 s past a full minute, and its new cron job."""
+    sim = cluster(agents=1)
+    sim.run((30 - sim.world.now_us / 1e6) % 60)
+    job = submit(sim, "cron", spec(lasts_s, **fields))
+    instruct(sim, job)
+    return sim, job
+
+
+def outcomes(sim: SimCluster, job: FrameworkId) -> list[str]:
+    return [run["outcome"] for run in instruct(sim, job)["runs"]]
+
+
+def outage(sim: SimCluster, lasts_s: float) -> None:
+    sim.master.crash()
+    sim.run(lasts_s)
+    sim.master.start()
+    sim.run(20)
+
+
+@pytest.mark.parametrize(
+    ("overlap", "expected"),
+    [
+        ("skip", ["finished", "skipped: run 1 was still active", ""]),
+        ("allow", ["finished", "finished", ""]),
+        ("replace", ["failed: replaced by run 2", "failed: replaced by run 3", ""]),
+    ],
+)
+def test_overlap_policy(overlap: str, expected: list[str]) -> None:
+    sim, job = started(70, overlap=overlap)
+    sim.run(180)
+
+    assert outcomes(sim, job) == expected
+    assert {one.info.principal for one in sim.leader.cluster.frameworks.values()} == {"ann"}
+
+
+@pytest.mark.parametrize(("deadline", "expected"), [("1h", ["missed", "finished"]), ("10s", ["missed"])])
+def test_after_an_outage_only_the_latest_time_runs_within_its_deadline(deadline: str, expected: list[str]) -> None:
+    sim, job = started(starting_deadline=deadline)
+    outage(sim, 180)
+    runs = instruct(sim, job)["runs"]
+
+    assert [run["outcome"].partition(":")[0] for run in runs] == expected
+    latest_s = sim.world.now_us // 60_000_000 * 60
+    assert runs[0]["outcome"].endswith(CronSchedule("@daily", "UTC").text(latest_s))
+
+
+def test_a_run_has_one_batch_if_the_answer_to_its_submission_is_lost() -> None:
+    sim, job = started()
+    sim.until(lambda: len(sim.leader.cluster.frameworks) == 2)
+    outage(sim, 1)
+
+    assert outcomes(sim, job) == ["finished"]
+    assert (len(sim.leader.cluster.frameworks), len(sim.leader.cluster.removed)) == (1, 1)
+    sim.check()
+
+
+def test_planted_bug_a_restart_forgets_the_handled_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, _ = started()
+    sim.run(40)
+    on_start = Cron.on_start
+
+    def forgetful(cron: Cron) -> None:
+        on_start(cron)
+        cron.cursor.handled_s -= 60
+
+    monkeypatch.setattr(Cron, "on_start", forgetful)
+    outage(sim, 1)
+    with pytest.raises(InvariantViolation, match="second batch"):
+        sim.check()
+
+
+def test_suspension_changed_spec_and_bounded_history_survive_a_restart() -> None:
+    sim, job = started()
+    instruct(sim, job, "suspend")
+    instruct(sim, job, "apply", spec=spec(history=2))
+    instruct(sim, job, "trigger")
+    outage(sim, 100)
+    instruct(sim, job, "resume")
+    assert outcomes(sim, job) == ["finished"]
+    sim.run(120)
+
+    assert [run["run"] for run in instruct(sim, job)["runs"]] == [2, 3]
+
+
+@pytest.mark.parametrize(
+    ("expression", "after", "expected"),
+    [
+        ("30 2 * * *", "2026-03-29T00:00:00+01:00", "2026-03-29T03:00:00+02:00"),
+        ("30 2 * * *", "2026-10-25T02:30:00+02:00", "2026-10-26T02:30:00+01:00"),
+        ("30 2 * * *", "2026-10-25T02:10:00+01:00", "2026-10-26T02:30:00+01:00"),
+        ("@hourly", "2026-10-25T02:00:00+02:00", "2026-10-25T02:00:00+01:00"),
+    ],
+)
+def test_daylight_saving_time_neither_drops_nor_doubles_a_run(expression: str, after: str, expected: str) -> None:
+    schedule = CronSchedule(expression, "Europe/Berlin")
+
+    assert schedule.text(schedule.next_s(int(datetime.fromisoformat(after).timestamp()))) == expected
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        *(("schedule", text) for text in ("", "* * * * * *", "61 * * * *", "0 0 30 2 *", "*/0 * * * *", "@reboot")),
+        *(("time_zone", text) for text in ("", "Mars/Olympus", "Europe", "/etc/passwd", "../UTC", "zone.tab")),
+        ("overlap", "queue"),
+        ("history", 0),
+        ("starting_deadline", "1s"),
+    ],
+)
+def test_an_invalid_field_is_named_with_its_value(field: str, value: object) -> None:
+    with pytest.raises(InvalidInput) as raised:
+        make_scheduler(CronSchedule, Submission("cron", spec() | {field: value}))
+
+    assert str(raised.value).startswith(f"{field}: {value!r}")

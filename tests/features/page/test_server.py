@@ -1,0 +1,396 @@
+"""The page shows what the leader knows, through failures, and only what its reader may see."""
+
+from __future__ import annotations
+
+import os
+import random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.actors.access import client_changes
+from mesos_actor.actors.master_parts.change_feed import changes
+from mesos_actor.features.page import budget, server, views
+from mesos_actor.features.page.sight import Sight
+from mesos_actor.features.page.tiles import Tiles
+from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import MarkAgentGone, Query
+from mesos_actor.protocol.messages.containers import ReadFile
+from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.messages.watching import HIDDEN, Changes, UsageRow
+from mesos_actor.simulation.checks.pages import check_pages
+from mesos_actor.simulation.cluster.pages import SimPage, page_server
+from mesos_actor.simulation.world.containers import Run
+from mesos_actor.simulation.world.world import InvariantViolation
+from mesos_actor.testing import SimCluster, cluster
+from tests.features.jobs.job_cluster import ask, instruct, submit
+from tests.simulation.chaos import blows, strike
+
+SHOP = {"name": "shop", "role": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
+SECRET = SHOP | {"name": "secret-plan", "role": "ads"}
+
+
+def make_teams(sim: SimCluster) -> None:
+    rules = [
+        AccessRule(name, users=(":agent",), roles=(Role(role),)) for name, role in (("ann", "web"), ("bob", "ads"))
+    ]
+    ask(sim, ChangeAccess(OperationId("teams"), tuple(rules)), "cluster")
+
+
+def view(sim: SimCluster, page: SimPage, **query: str) -> Any:
+    page.go(**query)
+    sim.run(1)
+    return page.read()["view"]
+
+
+def sent(sim: SimCluster, kind: type[Message]) -> list[Any]:
+    messages: list[Any] = []
+    sim.world.listen(kind, lambda _host, message: messages.append(message))
+    return messages
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SIM_SEEDS", "2"))))
+def test_pages_catch_up_after_faults(seed: int) -> None:
+    rng = random.Random(seed)
+    sim = cluster(2, seed, masters=3 if seed % 2 else 1)
+    make_teams(sim)
+    submit(sim, "service", SHOP)
+    submit(sim, "service", SECRET | {"command": ["sleep", "7"]}, "bob")
+    gateway = page_server(sim, "gateway")
+    pages = [SimPage(gateway, "cluster", view="masters"), SimPage(gateway, "ann", view="events", all="yes")]
+    pages.append(SimPage(page_server(sim, "laptop", "ann"), "ann", view="tasks"))
+
+    strike(sim, blows(rng, [host for host in sim.world.hosts if not host.startswith(("client", "sched"))], 5))
+    sim.calm()
+
+    check_pages(sim, pages, within_s=120)
+
+
+def look_at_everything(key: str) -> tuple[SimCluster, SimPage]:
+    """Ann, whose team has the role `web`, opens every view, and asks for Bob's service by its id."""
+    sim = cluster(2, resources="cpus:4;mem:1024;disk:90")
+    make_teams(sim)
+    stored = {"volume": {"name": "ledger", "size": 1}, "instances": 2, "constraints": ["hostname:UNIQUE"]}
+    secret = submit(sim, "service", SECRET | stored, "bob")
+    submit(sim, "service", SECRET | {"name": "secret-crash", "command": ["false"], "cpus": 0.1}, "bob")
+    shop = submit(sim, "service", SHOP | {"instances": 3, "cpus": 3})
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 7_000}),)), "cluster")
+    sim.run(8)
+    page = SimPage(page_server(sim, "server", key), "ann", view="overview")
+    for name in views.VIEWS:
+        for subject in {"framework": (secret, shop), "task": (secret,), "host": ("host0",)}.get(name, ("",)):
+            view(sim, page, view=name, id=subject, task="secret-plan.0.1", all="yes", q="e")
+    ask(sim, MarkAgentGone(OperationId("g"), sim.agents[1].agent_id), "cluster")
+    check_pages(sim, [page], within_s=5)
+    return sim, page
+
+
+@pytest.mark.parametrize("key", ["", "ann"], ids=["gateway", "own process"])
+def test_another_team_is_only_a_share_of_the_hosts(key: str) -> None:
+    sim, page = look_at_everything(key)
+
+    assert b"shop.0.1" in page.received and b"other teams" in page.received
+    assert b'"ads"' not in page.received and b"ledger" not in page.received
+    assert [row["role"] for row in view(sim, page, view="roles")["roles"]] == ["web", ""]
+
+
+def with_nameless_tasks(whole: Changes, *more: Any) -> Changes:
+    tasks = tuple(replace(one, framework_id=HIDDEN) for one in whole.tasks)
+    return replace(client_changes.for_client(whole, *more), tasks=tasks)
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "key", "invariant"),
+    [
+        (Sight, "sees", lambda self, framework_id: True, "", "page-hides-other-teams"),
+        (changes, "for_client", lambda changes, *_: changes, "ann", "teams-see-only-their-own"),
+        (changes, "for_client", with_nameless_tasks, "ann", "teams-see-only-their-own: .* single tasks"),
+        (client_changes, "_usage", lambda _cluster, agent_id: UsageRow(agent_id), "ann", "page-equals-leader"),
+        (Tiles, "cursor", lambda self, sight: "1.1", "", "page-equals-leader"),
+    ],
+)
+def test_planted_bugs_are_found(
+    monkeypatch: pytest.MonkeyPatch, owner: Any, name: str, bug: Any, key: str, invariant: str
+) -> None:
+    monkeypatch.setattr(owner, name, bug)
+    with pytest.raises(InvariantViolation, match=invariant):
+        look_at_everything(key)
+
+
+def test_a_client_is_sent_no_hidden_names_and_starts_anew_when_the_table_changes() -> None:
+    sim = cluster(1)
+    submit(sim, "service", SECRET, "bob")
+    page = SimPage(page_server(sim, "laptop", "ann"), "ann", view="frameworks")
+    sim.run(3)
+    assert [row["name"] for row in page.read()["view"]["frameworks"]] == ["secret-plan"]
+
+    make_teams(sim)
+    feed = sent(sim, Changes)
+    submit(sim, "service", SECRET | {"name": "secret-2"}, "bob")
+    sim.run(3)
+
+    assert page.read()["view"]["frameworks"] == []
+    assert "secret-" not in str(feed) and "bob" not in str(feed)
+    assert not any(one.tasks or one.offers or one.no_offers for one in feed)
+    assert [tile[5:] for tile in page.tiles.values()] == [[3, [["", 3, 384, 0]]]]
+
+
+@pytest.mark.parametrize("max_past", [changes.MAX_PAST_FRAMEWORKS, 0])
+def test_a_client_is_told_only_of_its_own_frameworks_removal(monkeypatch: pytest.MonkeyPatch, max_past: int) -> None:
+    monkeypatch.setattr(changes, "MAX_PAST_FRAMEWORKS", max_past)
+    sim = cluster(1, master={"max_completed_frameworks": 0})
+    make_teams(sim)
+    feed, own, other = sent(sim, Changes), submit(sim, "service", SHOP), submit(sim, "service", SECRET, "bob")
+    page = SimPage(page_server(sim, "laptop", "ann"), "ann", view="frameworks")
+    sim.run(1)
+    for framework in (other, own):
+        ask(sim, Teardown(framework, OperationId("end")), "cluster")
+        sim.run(1)
+
+    assert page.read()["view"]["frameworks"] == []
+    assert {name for one in feed for name in one.no_frameworks} <= {own}
+    assert sum(one.restarted for one in feed) == 1 + (max_past == 0)
+
+
+def test_one_key_cannot_take_all_places_of_watchers() -> None:
+    sim = cluster(1)
+    for number in range(changes.MAX_PER_CLIENT + 2):
+        page_server(sim, f"laptop{number}", "eve")
+    sim.run(1)
+
+    assert len(sim.leader.led.watchers.watchers) == changes.MAX_PER_CLIENT
+
+
+def test_the_leader_is_asked_as_often_for_fifty_pages_as_for_one_and_never_for_none() -> None:
+    counts = []
+    for pages in (0, 1, 50):
+        sim = cluster(1)
+        gateway = page_server(sim, "gateway")
+        sim.run(1)
+        queries = sent(sim, Query)
+        for number in range(pages):
+            SimPage(gateway, f"user{number}", view="tasks", q=str(number))
+        sim.run(5)
+        counts.append(len(queries))
+
+    assert counts == [0, 6, 6]
+
+
+def test_custom_resources_name_only_the_holders_that_the_viewer_may_see() -> None:
+    sim = cluster(1)
+    sim.add_agent("cpus:4;mem:1024;fpga:4")
+    make_teams(sim)
+    holder = submit(sim, "service", SECRET | {"instances": 1, "custom_resources": {"fpga": 3}}, "bob")
+    server = page_server(sim, "gateway")
+    sim.run(3)
+    mine, others = (view(sim, SimPage(server, who, view="hosts"), view="roles")["custom"] for who in ("bob", "ann"))
+
+    fpga = {"name": "fpga", "capacity": 4, "used": 3}
+    assert mine == [fpga | {"holders": [{"id": holder, "name": "secret-plan", "amount": 3}]}]
+    assert others == [fpga | {"holders": []}]
+
+
+def test_the_funnel_names_the_rare_resource_when_cpus_are_short_too() -> None:
+    sim = cluster(1)
+    sim.add_agent("cpus:1;mem:1024;gpus:1")
+    submit(sim, "service", SHOP | {"cpus": 1, "gpus": 1, "instances": 2})
+    sim.run(8)
+    page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
+
+    assert view(sim, page, view="framework", id="shop")["funnels"][0]["answer"].startswith(
+        "No suitable host has 1 gpus free."
+    )
+
+
+def test_the_funnel_ends_at_the_requirement_that_no_host_meets() -> None:
+    sim = cluster(2, attributes={"rack": "r1"})
+    sim.add_agent("cpus:8;mem:1024", {"rack": "r2"})
+    submit(sim, "service", SHOP | {"cpus": 3, "constraints": ["rack==r1"]})
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("small"), limits={"cpus": 500}),)), "cluster")
+    wishes: dict[str, dict[str, Any]] = {
+        "full": {"cpus": 2, "constraints": ["rack==r1"]},
+        "nowhere": {"constraints": ["rack==r9"]},
+        "huge": {"cpus": 9},
+        "alone": {"cpus": 0.1, "instances": 4, "constraints": ["hostname:UNIQUE"]},
+        "limited": {"role": "small"},
+    }
+    sim.run(2)
+    for name, wish in wishes.items():
+        submit(sim, "service", SHOP | {"name": name, "instances": 1} | wish)
+    sim.run(8)
+    page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
+    funnels = {name: view(sim, page, view="framework", id=name)["funnels"][0] for name in wishes}
+
+    assert funnels["full"]["steps"][2:] == [["meet rack==r1", 2], ["have 2 cpus free", 0]]
+    assert "comes closest, with 0.9 cpus. It is used by shop (3 cpus), alone (0.1 cpus)." in funnels["full"]["answer"]
+    assert {name: one["steps"][-1] for name, one in funnels.items() if name != "full"} == {
+        "nowhere": ["meet rack==r9", 0],
+        "huge": ["have 9 cpus", 0],
+        "alone": ["meet hostname:UNIQUE", 0],
+        "limited": ["are within the quota", 0],
+    }
+
+
+def test_events_stand_under_their_cause() -> None:
+    sim = cluster(2, master={"reregister_window_ms": 5_000})
+    shop = submit(sim, "service", SHOP)
+    sim.run(10)
+    sim.agents[0].crash(machine=True)
+    sim.run(40)
+    instruct(sim, shop, "scale", instances=1)
+    sim.run(3)
+    page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
+    stories = view(sim, page, view="events")["stories"]
+    kinds = [[step["kind"] for step in steps] for steps in stories]
+
+    assert ["service-changed", "task-killed"] in kinds
+    assert any(one[-2:] == ["agent-unreachable", "task-lost"] for one in kinds)
+    assert [step["hosts"] for steps in stories for step in steps if step["kind"] == "agent-added"] == [2]
+    assert view(sim, page, view="events", at_s="1000")["stories"] == []
+
+
+def test_output_is_followed_to_its_end_and_only_for_those_who_may_read_it() -> None:
+    text = "größer\n".encode() * 20_000
+    sim = cluster(1, runs=lambda launch: Run(duration_us=3_000_000, stdout=text))
+    batch = submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["x"]}]})
+    gateway, reads = page_server(sim, "gateway"), sent(sim, ReadFile)
+    other = SimPage(gateway, "bob", view="task", id=batch, task="t.0")
+    sim.run(2)
+    other.read()
+    assert (reads, "may read" in other.output[0]["notice"]) == ([], True)
+
+    page = SimPage(gateway, "ann", view="task", id=batch, task="t.0")
+    sim.run(5)
+    page.read()
+    pieces, count = [one for one in page.output if one.get("file") == "stdout"], len(reads)
+    shown = "".join(one["text"] for one in pieces).encode("latin-1")
+    assert (text[pieces[0]["skipped_bytes"] :], len(shown), pieces[-1]["end"]) == (shown, 65_536, True)
+    sim.run(5)
+    assert len(reads) == count
+
+
+def test_a_team_pays_for_the_output_that_its_pages_follow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "BYTES_PER_ROW", 1)
+    sim = cluster(1, runs=lambda launch: Run(duration_us=9_000_000, stdout=b"\1" * 60_000))
+    make_teams(sim)
+    batch = submit(sim, "batch", {"name": "b", "role": "web", "task": [{"name": "t", "command": ["x"]}]}, "ann")
+    gateway = page_server(sim, "gateway")
+    pages = [SimPage(gateway, "ann", view="task", id=batch, task="t.0") for _ in range(5)]
+
+    def served_after(seconds: float) -> int:
+        sim.run(seconds)
+        return sum(bool(page.read()) and any(one.get("text") for one in page.output) for page in pages)
+
+    assert (served_after(3), served_after(15)) == (3, 5)
+
+
+def test_the_use_before_the_server_started_is_reconstructed() -> None:
+    sim = cluster(1)
+    submit(sim, "batch", {"name": "b", "role": "ml", "task": [{"name": "t", "command": ["sleep", "30"], "cpus": 2}]})
+    sim.run(55)
+    page = SimPage(page_server(sim, "gateway"), "cluster", view="overview")
+    sim.run(3)
+
+    assert page.read()["usage"]["roles"] == {"ml": [2, 2, 2, 0, 0, 0]}
+
+
+def test_requests_are_checked_and_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "MAX_STREAMS_PER_PRINCIPAL", 2)
+    sim = cluster(1)
+    gateway, own = page_server(sim, "gateway"), page_server(sim, "laptop", "ann")
+    sim.run(1)
+
+    def status(target: str, principal: str = "ann", method: str = "GET", **headers: str) -> int:
+        exchange = (gateway if principal != "-" else own).request(target, b"", headers, principal.strip("-"), method)
+        sim.run(0.3)
+        return exchange.status
+
+    assert [status(path) for path in ("/", "/page", "/page/", "/page/../setup.cfg")] == [302, 302, 200, 404]
+    assert [status(path, "") for path in ("/page/", "/page/stream?view=hosts", "/page/view?view=hosts")] == [401] * 3
+    assert [status(path, "-") for path in ("/page/", "/page/stream?view=hosts")] == [200, 403]
+    assert status("/page/view?view=hosts", origin="http://evil.example") == 403
+    assert (status("/page/view?view=hosts", method="POST"), status("/page/view?view=moon")) == (405, 400)
+    odd = "&id=%00%ff&q=state:+has:%22&limit=-1&at_s=%C2%B2&resource=x&hosts=.%C2%B2"
+    answers = [gateway.request(f"/page/view?view={name}{odd}", b"", {}, name, "GET") for name in views.VIEWS]
+    sim.run(0.3)
+    assert {(one.status, b"failure" in one.body) for one in answers} == {(200, False)}
+    assert [status(f"/page/stream?view=hosts{odd}") for _ in range(3)] == [200, 200, 503]
+    assert status("/page/stream?view=hosts", "bob") == 200
+
+
+def test_a_view_that_fails_says_so_and_leaves_the_gateway_running(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(views.VIEWS, "roles", lambda scene, query: query["missing"])
+    sim = cluster(1)
+    page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
+
+    assert "failure" in view(sim, page, view="roles")
+    assert view(sim, page, view="tasks") == {"tasks": {"total": 0, "rows": []}}
+
+
+def test_a_principal_with_costly_views_delays_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    def costly(scene: Any, query: Any) -> Any:
+        scene.scanned += budget.ROWS_PER_S
+        return {"view": {}}
+
+    monkeypatch.setitem(views.VIEWS, "search", costly)
+    sim = cluster(1)
+    gateway = page_server(sim, "gateway")
+    flood = [SimPage(gateway, "eve", view="search", q=str(number)) for number in range(50)]
+    sim.run(2)
+
+    assert view(sim, SimPage(gateway, "ann", view="hosts"), view="masters")["elections"]
+    assert 5 <= sum("view" in page.read() for page in flood) <= 8
+
+
+def large_pages(monkeypatch: pytest.MonkeyPatch, queries: str) -> tuple[SimCluster, list[SimPage]]:
+    """Ann's pages, one for each letter. Building or sending one takes all that her team may spend in a turn."""
+    monkeypatch.setattr(budget, "ROWS_PER_TURN", 4_000)
+    monkeypatch.setattr(server.Page, "_wake", lambda self, ctx: ctx.set_timer("page", server.TICK_US))
+    monkeypatch.setitem(views.VIEWS, "search", lambda scene, query: {"view": {"text": "x" * (1 << 20)}})
+    sim = cluster(1)
+    make_teams(sim)
+    gateway = page_server(sim, "gateway")
+    sim.run(1)
+    return sim, [SimPage(gateway, "ann", view="search", q=letter) for letter in queries]
+
+
+def test_a_team_is_sent_only_so_much_in_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, (page,) = large_pages(monkeypatch, "a")
+    answers = [page.server.request("/page/view?view=search&q=a", b"", {}, "ann", "GET") for _ in range(2)]
+    counts = []
+    for _ in range(4):
+        sim.run(0.26)
+        counts.append(("view" in page.read()) + sum(one.status == 200 for one in answers))
+
+    assert counts == [1, 2, 3, 3]
+
+
+def test_a_teams_large_views_are_built_in_turns_and_up_to_a_total_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "MAX_TEAM_BYTES", 2 << 20)
+    monkeypatch.setattr(server, "SENT_BYTES_PER_ROW", 1 << 20)
+    sim, pages = large_pages(monkeypatch, "abc")
+    sim.run(0.3)
+    assert sum("view" in page.read() for page in pages) == 1
+
+    other = SimPage(pages[0].server, "bob", view="search", q="a")
+    sim.run(2)
+    assert [list(page.read()["view"]) for page in (*pages, other)] == [["text"], ["text"], ["failure"], ["text"]]
+
+
+def test_hidden_volumes_are_not_in_a_clients_feed_or_on_the_hosts_page() -> None:
+    sim = cluster(1, resources="cpus:4;mem:1024;disk:1000")
+    make_teams(sim)
+    submit(sim, "service", SECRET | {"instances": 1, "volume": {"name": "payroll", "size": "10MiB"}}, "bob")
+    sim.run(8)
+    feed = sent(sim, Changes)
+    page_server(sim, "laptop", "ann")
+    sim.run(1)
+    assert "disk" in str(feed) and "payroll" not in str(feed) and "secret-" not in str(feed)
+
+    gateway = page_server(sim, "gateway")
+    hosts = [view(sim, SimPage(gateway, name, view="hosts"), view="host", id="host0") for name in ("ann", "bob")]
+    assert ["payroll" in str(host) for host in hosts] == [False, True]

@@ -1,0 +1,122 @@
+"""Classes of a script or notebook reach a worker, with the types that only their annotations name."""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesos_actor import InProcessCluster
+from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES
+from mesos_actor.features.user_actors.shell.code import load
+from mesos_actor.features.user_actors.shell.packing import pack
+
+SCRIPT = """
+from __future__ import annotations
+import dataclasses, pathlib, msgspec, mesos_actor
+from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.features.user_actors.shell.packing import pack
+from beside import Label
+
+@dataclasses.dataclass
+class Inner:
+    label: Label
+
+@dataclasses.dataclass
+class Outer:
+    items: list[Inner]
+
+class Good(mesos_actor.Actor):
+    def first(self, outer: Outer) -> str:
+        return outer.items[0].label.text
+
+class Local(msgspec.Struct):
+    pass
+
+class UsesStruct(mesos_actor.Actor):
+    def take(self, local: Local) -> None: ...
+
+class UsesRef(mesos_actor.Actor):
+    def call(self) -> None:
+        good.tell("first")
+
+with mesos_actor.InProcessCluster() as cluster:
+    good = cluster.spawn(Good)
+    pathlib.Path("code").write_bytes(pack(Good, OwnModules())[0])
+    for kind in (UsesStruct, UsesRef):
+        try:
+            pack(kind, OwnModules())
+        except mesos_actor.InvalidInput as error:
+            print(error)
+"""
+WORKER = """
+import pathlib, mesos_actor
+from mesos_actor.features.user_actors.shell.code import load
+
+with mesos_actor.InProcessCluster() as cluster:
+    actor = cluster.spawn(load(pathlib.Path("../code").read_bytes(), pathlib.Path.cwd()))
+    print(actor.ask("first", {"items": [{"label": {"text": "arrived"}}]}).result())
+"""
+
+
+def printed(directory: Path, *arguments: str) -> list[str]:
+    return subprocess.check_output([sys.executable, *arguments], cwd=directory, text=True).splitlines()
+
+
+def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: Path) -> None:
+    (tmp_path / "beside.py").write_text("import msgspec\nclass Label(msgspec.Struct):\n    text: str\n")
+    (tmp_path / "script.py").write_text(SCRIPT)
+    (tmp_path / "sandbox").mkdir()
+
+    struct, reference = printed(tmp_path, "script.py")
+
+    assert "Local: a msgspec.Struct of __main__ cannot be sent; define it in a module" in struct
+    assert "cannot be pickled); pass references as arguments" in reference
+    assert printed(tmp_path / "sandbox", "-c", WORKER) == ["arrived"]
+
+
+CELL = """
+from __future__ import annotations
+import decimal, mesos_actor
+
+class Teller(mesos_actor.Actor):
+    def kind(self, amount: decimal.Decimal) -> str:
+        return type(amount).__name__
+"""
+
+
+@pytest.mark.parametrize("names", [{"__name__": "__main__"}, {"__name__": "cell"}, {}])
+def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, Any], tmp_path: Path) -> None:
+    scope = dict(names)
+    exec(CELL, scope)  # noqa: S102 - as a notebook does
+    loaded = load(pack(scope["Teller"], OwnModules())[0], tmp_path)
+
+    with InProcessCluster() as cluster:
+        assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"
+
+
+def test_of_a_large_program_only_what_the_class_imports_is_sent(tmp_path: Path) -> None:
+    sources = {
+        "unrelated.py": f"NOISE = {random.Random(0).randbytes(MAX_RECORD_BYTES).hex()!r}",
+        "shop/__init__.py": "import prices",
+        "prices.py": "",
+        "words.py": "ARRIVED = 'arrived'",
+        "shop/till.py": "import mesos_actor\nclass Till(mesos_actor.Actor):\n"
+        "    def first(self, _outer):\n        import words\n        return words.ARRIVED",
+        "script.py": "import pathlib, unrelated, shop.till\n"
+        "from mesos_actor.features.user_actors.shell.packing import OwnModules, pack\n"
+        "pathlib.Path('code').write_bytes(pack(shop.till.Till, OwnModules())[0])",
+    }
+    for directory in ("shop", "sandbox"):
+        (tmp_path / directory).mkdir()
+    for name, text in sources.items():
+        (tmp_path / name).write_text(text)
+
+    printed(tmp_path, "script.py")
+
+    assert printed(tmp_path / "sandbox", "-c", WORKER) == ["arrived"]

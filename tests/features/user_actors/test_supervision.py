@@ -1,0 +1,218 @@
+"""Restarts, lifetimes, placement and limits of actors, on a simulated cluster."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor import ActorCrashed, NotDelivered, OutcomeUnknown, Ref
+from mesos_actor.features.user_actors import directory, state
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.testing import NodeSettings, SimCluster, cluster
+from tests.features.user_actors.samples import Ledger
+
+
+def crash(actor: Ref[Ledger]) -> None:
+    with pytest.raises(ActorCrashed):
+        actor.ask(Ledger.crash).result()
+
+
+def live_jobs(sim: SimCluster) -> list[str]:
+    return [one.info.name for one in sim.leader.cluster.frameworks.values()]
+
+
+@pytest.mark.parametrize(
+    ("restart", "after_stop", "after_crash"),
+    [("permanent", "running", "running"), ("transient", "stopped", "running"), ("temporary", "stopped", "failed")],
+)
+def test_restart_types(restart: Any, after_stop: str, after_crash: str) -> None:
+    sim = cluster()
+    actors = sim.actors()
+    stopping, crashing = actors.spawn(Ledger, restart=restart), actors.spawn(Ledger, restart=restart)
+
+    stopping.ask(Ledger.quit).result()
+    crash(crashing)
+    sim.run(2)
+
+    assert [actors.info(one).state for one in (stopping, crashing)] == [after_stop, after_crash]
+
+
+@pytest.mark.parametrize(
+    ("strategy", "restarts"), [("one_for_one", [0, 1, 0]), ("one_for_all", [1, 1, 1]), ("rest_for_one", [0, 1, 1])]
+)
+def test_strategies(strategy: Any, restarts: list[int]) -> None:
+    sim = cluster()
+    actors = sim.actors()
+    group = actors.spawn_group(Ledger, 3, strategy=strategy)
+    assert len({actors.agent_of(member) for member in group}) == 3
+
+    crash(group[1])
+    sim.run(3)
+
+    assert [(one.state, one.restarts) for one in actors.actors()] == [("running", count) for count in restarts]
+
+
+def test_too_many_failures_end_the_group_and_a_new_spawn_gets_the_state() -> None:
+    sim = cluster()
+    actors = sim.actors()
+    options: dict[str, Any] = {"name": "pair", "max_restarts": 2, "period_s": 30}
+    group = actors.spawn_group(Ledger, 2, **options)
+    group[0].tell(Ledger.append, 1)
+    crash(group[0])
+    crash(group[1])
+    sim.run(31)
+    crash(group[0])
+    crash(group[1])
+    assert group[0].ask(Ledger.read).result() == [1]
+
+    crash(group[0])
+    sim.run(3)
+
+    assert [one.state for one in actors.actors()] == ["failed", "failed"]
+    assert actors.info(group[0]).restarts == 2
+    with pytest.raises(NotDelivered, match=r"3 times in 30 s .*ValueError: as ordered"):
+        group[0].ask(Ledger.read).result()
+    assert actors.spawn_group(Ledger, 2, **options)[0].ask(Ledger.read).result() == [1]
+
+
+def test_only_detached_actors_outlive_their_program() -> None:
+    sim = cluster()
+    closed, crashed = sim.actors(), sim.actors()
+    for name, program in (("closed", closed), ("crashed", crashed)):
+        program.spawn(Ledger, name=name).ask(Ledger.append, 1).result()
+    crashed.spawn(Ledger, name="detached", detached=True).ask(Ledger.append, 2).result()
+    later = sim.actors()
+    later.spawn(Ledger, name="alive")
+
+    closed.close()
+    crashed.host.crash()
+    later.worker_of("detached").crash()
+    sim.run(70)
+
+    states = {one.name: (one.state, one.state_bytes > 0) for one in later.actors()}
+    ended = {"closed": ("stopped", False), "crashed": ("stopped", False)}
+    assert states == {**ended, "detached": ("running", True), "alive": ("running", False)}
+    assert later.lookup("detached").ask(Ledger.read).result() == [2]
+
+
+def test_an_empty_namespace_leaves_the_cluster_and_returns_on_demand() -> None:
+    sim = cluster()
+    with sim.actors() as actors:
+        actors.spawn(Ledger).ask(Ledger.read).result()
+    assert live_jobs(sim) == ["actors-default"]
+
+    sim.run(70)
+
+    assert live_jobs(sim) == []
+    assert sim.is_idle()
+    assert sim.actors().spawn(Ledger).ask(Ledger.read).result() == []
+
+
+def test_a_namespace_belongs_to_its_principal_and_role() -> None:
+    sim = cluster()
+    sim.actors().spawn(Ledger, name="ledger")
+
+    for other in (sim.actors(principal="eve"), sim.actors(namespace="other")):
+        with pytest.raises(NotFound):
+            other.lookup("ledger")
+    with pytest.raises(InvalidInput, match=r"has the role '\*', not 'eng'"):
+        sim.actors(role="eng").spawn(Ledger)
+
+
+def test_an_actor_waits_for_an_agent_that_suits_it_and_says_why() -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    large, picky = actors.spawn(Ledger, cpus=8), actors.spawn(Ledger, constraints=["rack==r2"])
+    answers = [large.ask(Ledger.read), picky.ask(Ledger.read)]
+
+    with pytest.raises(NotDelivered, match=r"it is pending \(it needs cpus:8"):
+        large.options(timeout_s=15).ask(Ledger.append, 1).result()
+    assert "the agent has no rack" in actors.info(picky).reason
+    assert len(sim.world.logged("actors")) == 2
+
+    sim.add_agent("cpus:9;mem:1024", {"rack": "r2"})
+    assert [answer.result() for answer in answers] == [[], []]
+
+
+def test_shared_actors_use_one_process_and_crash_alone() -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    one, other = actors.spawn_group(Ledger, 2, shared=True)
+    process = actors.worker_of(other)
+
+    crash(one)
+
+    assert one.ask(Ledger.forward, other, 1).result() == 1
+    assert actors.worker_of(one) is actors.worker_of(other) is process
+    actors.close()
+    sim.settle()
+
+
+def test_a_blocked_actor_can_be_stopped() -> None:
+    sim = cluster()
+    actors = sim.actors()
+    ledger = actors.spawn(Ledger)
+    actors.worker_of(ledger).hang()
+
+    actors.stop(ledger)
+
+    assert sim.is_idle()
+
+
+def test_the_limits_of_state_fail_one_actor_and_not_its_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state, "MAX_STATE_BYTES", 45_000)
+    monkeypatch.setattr(directory, "MAX_NAMESPACE_BYTES", 90_000)
+    actors = cluster().actors()
+    first, second, third = actors.spawn_group(Ledger, 3)
+    for ledger in (first, second):
+        ledger.ask(Ledger.put, "a", 40_000).result()
+
+    with pytest.raises(ActorCrashed, match="at most 45000 are allowed"):
+        first.ask(Ledger.put, "b", 10_000).result()
+    with pytest.raises(OutcomeUnknown, match="the namespace holds"):
+        third.ask(Ledger.put, "a", 10_000).result()
+
+    first.ask(Ledger.put, "a", 0).result()
+    third.ask(Ledger.put, "a", 40_000).result()
+    assert [one.restarts for one in actors.actors()] == [1, 0, 1]
+
+
+def test_the_actors_that_ended_last_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(directory, "MAX_REMEMBERED", 2)
+    actors = cluster().actors()
+    group = actors.spawn_group(Ledger, 3, name="g", shared=True)
+
+    for index in (2, 1, 0):
+        actors.stop(group[index])
+
+    assert [one.name for one in actors.actors()] == ["g-0", "g-1"]
+
+
+def test_actors_share_a_worker_on_reserved_resources() -> None:
+    sim = cluster(agents=1, resources="cpus(eng):4;mem(eng):1024")
+    actors = sim.actors(role="eng")
+    one = actors.spawn(Ledger, shared=True)
+    process = actors.worker_of(one)
+
+    assert actors.worker_of(actors.spawn(Ledger, shared=True)) is process
+
+
+def test_masters_that_must_stay_readable_for_an_older_release_refuse_actors() -> None:
+    with pytest.raises(InvalidInput, match="needs this release on every master"):
+        cluster(registry=NodeSettings(max_version=3)).actors().spawn(Ledger)
+
+
+def test_the_audit_log_omits_only_an_owners_lookups() -> None:
+    sim = cluster()
+    actors = sim.actors(principal="ada")
+    actors.stop(actors.spawn(Ledger))
+    (job,) = sim.leader.cluster.frameworks
+
+    asked = sim.clients.ask(lambda operation_id: Instruct(operation_id, job, b'{"do":"locate"}'))
+    sim.until(lambda: sim.clients.answer(asked) is not None)
+
+    lines = sim.leader.cluster.audit.lines(None, ())
+    orders = {(line.principal, line.order.split()[0]) for line in lines if line.order.split()[0] != "SubmitJob"}
+    assert orders == {("ada", "Spawn"), ("ada", "Stop"), ("cluster", "Locate")}

@@ -35,7 +35,7 @@ from mesos_actor.protocol.messages import MESSAGES
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.scheduler import Offers, Subscribed, Update
-from mesos_actor.runtime import client
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.transport.codec import encode_header, read_frame
 from mesos_actor.transport.security import Keys, load_keys
 
@@ -173,7 +173,7 @@ class Watch:
     def look(self) -> None:
         began = time.monotonic()
         try:
-            status = client.query(self.cluster.masters, self.key_dir, False, 10.0, "status", {})[0]
+            status = Connection(self.cluster.masters, self.key_dir, timeout_s=10.0).query("status", {})[0]
             self.waits_s.append(time.monotonic() - began)
             self.led[f"{status['leader']} in term {status['term']}"] += 1
         except MesosActorError as error:

@@ -18,7 +18,7 @@ import psutil
 from local_cluster import LocalCluster, cpu_s, local_cluster, memory_mib, quiet
 
 from mesos_actor import Check, Framework, Offer, Resources, Status, TaskState, command_task, run
-from mesos_actor.runtime.client import query
+from mesos_actor.runtime.connection import Connection
 
 RESOURCES = "cpus:1000;mem:100000"
 MEASURE_S = 10
@@ -76,7 +76,9 @@ def restart(cluster: LocalCluster) -> None:
 
     def wait(active: bool) -> None:
         deadline_s = time.monotonic() + PATIENCE_S
-        while (query(cluster.masters, str(cluster.key_dir), False, 30, "agents", {})[0]["state"] == "active") != active:
+        while (
+            Connection(cluster.masters, str(cluster.key_dir), timeout_s=30).query("agents", {})[0]["state"] == "active"
+        ) != active:
             if time.monotonic() > deadline_s:
                 raise TimeoutError("the agent's state does not change")
             time.sleep(0.02)

@@ -33,6 +33,7 @@ from mesos_actor import Command, Offer, Resources, command_task
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, StartExec
 from mesos_actor.protocol.messages.values import Status, Uri
 from mesos_actor.runtime import client
+from mesos_actor.runtime.connection import Connection
 
 FLOODS = ("launches", "queues", "downloads", "archives", "execs")
 PROGRAM = (sys.executable, "-m", "mesos_actor")
@@ -102,7 +103,7 @@ def flood(kind: str, top: Path, masters: str) -> None:
     os.nice(19)
     uris = []
     if kind == "execs":
-        client.blocking(masters, str(top / "eve"), False, 10, start_sessions)
+        Connection(masters, str(top / "eve"), timeout_s=10).call(start_sessions)
     elif kind == "downloads":
         (top / "file").write_bytes(bytes(1 << 20))
         server = ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(top)))

@@ -24,7 +24,7 @@ from local_cluster import LocalCluster, local_cluster
 import mesos_actor
 from mesos_actor import Framework, Resources, command_task
 from mesos_actor.protocol.messages.values import Offer
-from mesos_actor.runtime.client import query
+from mesos_actor.runtime.connection import Connection
 
 REAL, EMULATED = ["rack==lab"], ["rack!=lab"]
 CHATTY = 'for i in $(seq 9999); do echo "GET /cart/$i 200"; [ $((i % 7)) = 0 ] && echo "slow query" >&2; sleep 1; done'
@@ -61,7 +61,7 @@ class Showcase:
         )
 
     def rows(self, what: str) -> list[dict[str, Any]]:
-        return query(self.cluster.masters, str(self.cluster.key_dir), False, 30, what, {})
+        return Connection(self.cluster.masters, str(self.cluster.key_dir), timeout_s=30).query(what, {})
 
     def service(self, name: str, role: str, instances: int, cpus: float, **more: Any) -> None:
         spec = {"name": name, "role": role, "instances": instances, "cpus": cpus, "mem": round(cpus * 600)}

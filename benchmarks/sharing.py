@@ -21,7 +21,7 @@ from pathlib import Path
 from local_cluster import LocalCluster, local_cluster, quiet
 from quotas import command
 
-from mesos_actor.runtime.client import query
+from mesos_actor.runtime.connection import Connection
 
 SETTLE_S, SAMPLES, SAMPLE_S = 3.0, 20, 0.2
 PATIENCE_S = 10
@@ -57,7 +57,9 @@ def share_gpus(cluster: LocalCluster) -> None:
         time.sleep(SETTLE_S + wait_s)
         held, most = Counter[str](), 0
         for _ in range(SAMPLES):
-            rows = query(cluster.masters, str(cluster.key_dir), False, 10.0, "tasks", {"state": "RUNNING"})
+            rows = Connection(cluster.masters, str(cluster.key_dir), timeout_s=10.0).query(
+                "tasks", {"state": "RUNNING"}
+            )
             now = Counter(row["role"] for row in rows for _ in range(sizes[row["role"]]))
             held, most = held + now, max(most, now.total())
             time.sleep(SAMPLE_S)

@@ -8,14 +8,16 @@ from pathlib import Path
 from typing import Any
 
 from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.runtime.client import query
+from mesos_actor.runtime.connection import Connection
 
 TIMEOUT_S = 30
 
 
 def rows(what: str, **match: str) -> list[dict[str, Any]]:
     """The rows of `mesos-actor WHAT --json` whose fields equal `match`, ended ones included."""
-    return query(os.environ["MESOS_ACTOR_MASTERS"], os.environ["MESOS_ACTOR_KEY_DIR"], False, TIMEOUT_S, what, match)
+    return Connection(os.environ["MESOS_ACTOR_MASTERS"], os.environ["MESOS_ACTOR_KEY_DIR"], timeout_s=TIMEOUT_S).query(
+        what, match
+    )
 
 
 def live_tasks() -> list[dict[str, Any]]:

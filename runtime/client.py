@@ -1,6 +1,6 @@
 """The cluster client: sends queries and operations to the leading master, and requests to agents.
 
-`Client` is for asyncio programs. The functions below it are blocking wrappers for scripts and the CLI.
+`Client` is for asyncio programs. Scripts and the command line block on it through `Connection`.
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ import asyncio
 import json
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from ..actors.leader_search import LeaderSearch
 from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
@@ -33,13 +33,11 @@ from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
 from .config_values import name_of
-from .credentials import credentials
 from .logs import Log
 from .loop import Runtime
 from .progress import activity
 
 Row = dict[str, Any]
-T = TypeVar("T")
 
 ASK_FIRST_S, ASK_AGAIN_S = 0.3, 1.0
 """Timeouts of the first and of later attempts. After a timeout, the same or the next master is tried."""
@@ -278,30 +276,6 @@ class _Answers:
     def close(self) -> None:
         for _, future in self._waiting.values():
             future.cancel()
-
-
-# -- blocking wrappers ------------------------------------------------------------------------------------------------
-
-
-def blocking(
-    masters: str, key_dir: str, insecure: bool, timeout_s: float, ask: Callable[[Client], Coroutine[Any, Any, T]]
-) -> T:
-    """The result of `ask(client)`, in an asyncio loop of its own."""
-    addresses, keys = credentials(masters, key_dir, insecure)
-
-    async def work() -> T:
-        async with Client(addresses, keys, timeout_s) as client:
-            return await ask(client)
-
-    return asyncio.run(work())
-
-
-def query(masters: str, key_dir: str, insecure: bool, timeout_s: float, what: str, match: dict[str, str]) -> list[Row]:
-    return blocking(masters, key_dir, insecure, timeout_s, lambda client: client.query(what, match))
-
-
-def order(masters: str, key_dir: str, insecure: bool, timeout_s: float, message: Order) -> OperationResult:
-    return blocking(masters, key_dir, insecure, timeout_s, lambda client: client.order(message))
 
 
 def _refusal(reason: str, text: str) -> MesosActorError:

@@ -1,6 +1,6 @@
 """A client for the registry's replicas: reads their status, transfers leadership, and exports the registry.
 
-Requires the cluster's key. The functions at the end are blocking wrappers for scripts and the CLI.
+Requires the cluster's key.
 """
 
 from __future__ import annotations
@@ -24,9 +24,8 @@ from ..protocol.messages.raft import (
     TransferLeadership,
 )
 from ..protocol.messages.scheduler import OperationResult, Refused
-from .client import ASK_AGAIN_S, Client, blocking, new_id
+from .client import ASK_AGAIN_S, Client, new_id
 from .config_values import MAX_MASTERS, name_of
-from .progress import activity
 
 DESCRIBE_S = 2.0
 """A replica that has not reported its status by then is shown as silent."""
@@ -210,24 +209,3 @@ async def _piece(client: Client, source: str, index: int, offset_bytes: int) -> 
         if answer is not None:
             return answer
     raise Unavailable(f"{source} did not go on within {client.timeout_s:g} s; try again, or another master")
-
-
-# -- blocking wrappers ------------------------------------------------------------------------------------------------
-
-
-def describe_masters(masters: str, key_dir: str, insecure: bool, timeout_s: float) -> list[Standing]:
-    """See `describe`."""
-    with activity("asking the masters"):
-        return blocking(masters, key_dir, insecure, timeout_s, describe)
-
-
-def transfer_leadership(masters: str, key_dir: str, insecure: bool, timeout_s: float, to: str) -> str:
-    """See `transfer`."""
-    with activity("waiting for the new leader"):
-        return blocking(masters, key_dir, insecure, timeout_s, lambda client: transfer(client, to))
-
-
-def registry_text(masters: str, key_dir: str, insecure: bool, timeout_s: float, stale: bool) -> RegistryText:
-    """See `read_registry`."""
-    with activity("reading the registry"):
-        return blocking(masters, key_dir, insecure, timeout_s, lambda client: read_registry(client, stale))

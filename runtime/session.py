@@ -30,6 +30,7 @@ from ..protocol.messages.scheduler import Posted
 from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
+from .connection import Connection
 from .credentials import Masters, credentials
 from .logs import Log
 from .loop import Runtime, RuntimeSettings, TransportFactory
@@ -78,7 +79,7 @@ def run(
     ours = _signals_nobody_handles()
 
     async def main() -> F:
-        session = _framework_session(framework, masters, state_dir, key_dir, insecure, log)
+        session = _framework_session(framework, Connection(masters, key_dir, insecure), state_dir, log)
         await session.run_to_the_end(ours)
         return session.result()
 
@@ -102,7 +103,7 @@ async def running(
     With `failover`, or after an exception in the block, it only disconnects and its `failover_timeout_s` applies.
     Otherwise like `run`.
     """
-    session = _framework_session(framework, masters, state_dir, key_dir, insecure, log)
+    session = _framework_session(framework, Connection(masters, key_dir, insecure), state_dir, log)
     async with session.opened():
         try:
             yield session
@@ -287,20 +288,13 @@ def _signals_nobody_handles() -> list[signal.Signals]:
 # -- parts ------------------------------------------------------------------------------------------------------------
 
 
-def _framework_session(
-    framework: F,
-    masters: Masters,
-    state_dir: str | Path | None,
-    key_dir: str | Path | None,
-    insecure: bool,
-    log: Log | None,
-) -> Session[F]:
+def _framework_session(framework: F, cluster: Connection, state_dir: str | Path | None, log: Log | None) -> Session[F]:
     if isinstance(framework, type):
         raise ConfigError(f"framework: {framework.__name__} is a class; give one object of it, {framework.__name__}(…)")
     if framework._over:
         raise LocalError(f"this {type(framework).__name__} has run already; make a new one for the next run")
     log = log or Log(level="warning")
-    addresses, keys = credentials(masters, key_dir, insecure, log)
+    addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)
     runtime = _runtime(keys, state_dir, log)
     return Session(framework, lambda host: FrameworkActor(framework, addresses, host), runtime, "framework", log)
 

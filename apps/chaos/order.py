@@ -10,24 +10,22 @@ from ...protocol import environment
 from ...protocol.errors import MesosActorError
 from ...protocol.task_state import TaskState, is_terminal
 from ...raft.backup import decode_backup, digest
-from ...runtime.client import Client
-from ...runtime.credentials import credentials
+from ...runtime.connection import Connection
 from ...runtime.local_processes import read_process
 from ...runtime.registry_client import describe, leader_of, read_registry
 
 SHOWN_TASKS = 10
 
 
-async def disagreement(masters: str, key_dir: str, master_count: int, agent_count: int) -> str:
+async def disagreement(cluster: Connection, master_count: int, agent_count: int) -> str:
     """Check for one leader, identical registries and all agents present. Returns the problem, or an empty string."""
-    addresses, keys = credentials(masters, key_dir, False)
     try:
-        async with Client(addresses, keys) as client:
+        async with cluster.client() as client:
             standings = await describe(client)
             agents = await client.query("agents")
         texts = []
-        for one in addresses:
-            async with Client((one,), keys) as single:
+        for one in client.masters:
+            async with cluster._replace(masters=(one,)).client() as single:
                 texts.append(await read_registry(single, stale=True))
     except MesosActorError as error:
         return str(error)
@@ -43,11 +41,10 @@ async def disagreement(masters: str, key_dir: str, master_count: int, agent_coun
     return ""
 
 
-async def open_tasks(masters: str, key_dir: str) -> str:
+async def open_tasks(cluster: Connection) -> str:
     """Describe the leading master's non-terminal tasks, for a failure report."""
-    addresses, keys = credentials(masters, key_dir, False)
     try:
-        async with Client(addresses, keys) as client:
+        async with cluster.client() as client:
             rows = [row for row in await client.query("tasks") if not is_terminal(TaskState(row["state"]))]
             return "\n".join(json.dumps(row) for row in rows[:SHOWN_TASKS]) or "the master knows of no open task"
     except MesosActorError as error:

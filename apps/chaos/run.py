@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from ...protocol.errors import InvalidInput
+from ...runtime.connection import Connection
 from ...runtime.local_processes import LOOK_AGAIN_S, QUICK, ClusterProcesses, free_ports
 from . import hosts
 from .drains import HostOperator
@@ -235,7 +236,7 @@ class Chaos:
         try:
             await self._until(self._frameworks_ended, "every task has ended")
         except Trouble as trouble:
-            raise Trouble(f"{trouble}\n{await open_tasks(self.addresses, self.keys)}") from None
+            raise Trouble(f"{trouble}\n{await open_tasks(Connection(self.addresses, self.keys))}") from None
         await self.weights.finish()
         for client in self.weights.clients:
             if not await self.weights.read_once(client):
@@ -249,7 +250,7 @@ class Chaos:
 
     async def _disagreement(self) -> str:
         return await disagreement(
-            self.addresses, self.keys, len(self.masters), len(self.agents) + len(self.faults.copies)
+            Connection(self.addresses, self.keys), len(self.masters), len(self.agents) + len(self.faults.copies)
         )
 
     async def _left(self) -> str:

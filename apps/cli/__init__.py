@@ -43,11 +43,11 @@ def _run(arguments: list[str]) -> None:
     progress.enable()
     if arguments[:1] == ["status"]:
         from .exit_status import exit_on_error
-        from .views.status_view import TIMEOUT_S, print_status, quick_options
+        from .views.status_view import print_status, quick_options
 
-        if options := quick_options(arguments[1:], os.environ):
+        if cluster := quick_options(arguments[1:], os.environ):
             with exit_on_error():
-                print_status(*options, insecure=False, timeout_s=TIMEOUT_S, as_json=False)
+                print_status(cluster, as_json=False)
             return
     from .app import run
 

@@ -16,13 +16,15 @@ from ...protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from ...protocol.messages.values import DiskRoom, FrameworkInfo
 from ...protocol.resources.bundle import MIB
 from ...protocol.validation.access import changed_table
+from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .events import Since, Until, local_time, period_us
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    AsJson,
+)
 from .output import Column, fail, note, print_rows, printable
 
-Cluster = tuple[str, str, bool, float]
-"""The values of --masters, --key-dir, --insecure and --timeout."""
 Name = Annotated[str, typer.Argument(metavar="NAME", help="A principal, or @GROUP.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show the resulting table and change nothing.")]
 
@@ -91,11 +93,10 @@ def register(app: typer.Typer) -> None:
     app.command()(audit)
 
 
-def _table(cluster: Cluster, needed_for: str = "") -> AccessTable:
+def _table(cluster: Connection, needed_for: str = "") -> AccessTable:
     """The rules that this client may see. Exits if they may lack those of the principal `needed_for`."""
-    from ...runtime.client import query
 
-    (row,) = query(*cluster, "access", {})
+    (row,) = cluster.query("access")
     if needed_for and row["only_of"] not in ("", needed_for):
         fail(f"'{row['only_of']}' may check only itself; checking others needs the right 'all'")
     return msgspec.convert(row, AccessTable)
@@ -107,9 +108,8 @@ def _print(table: AccessTable) -> None:
         note(OFF)
 
 
-def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
+def _warn_of_agents(cluster: Connection, table: AccessTable) -> None:
     """If the table separates several teams, name the principals and hosts that lack a limit between them."""
-    from ...runtime.client import query
 
     if not table.enforced or len({role.partition("/")[0] for rule in table.rules for role in rule.roles}) < 2:
         return
@@ -122,7 +122,7 @@ def _warn_of_agents(cluster: Cluster, table: AccessTable) -> None:
     if sharing := _without_own_user(access):
         note(f"warning: {_some(sharing, 'access show')}: {SHARED_USER}")
     hosts: dict[str, list[str]] = {}
-    for row in query(*cluster, "agents", {}):
+    for row in cluster.query("agents"):
         for text in _lacks_of(row, access.host_team_count) if row["state"] != "gone" else ():
             hosts.setdefault(text, []).append(row["hostname"])
     for text, names in hosts.items():
@@ -162,14 +162,13 @@ def _warn_of_shared_roles(table: AccessTable) -> None:
         )
 
 
-def _change(cluster: Cluster, before: AccessTable, change: ChangeAccess, dry_run: bool) -> None:
+def _change(cluster: Connection, before: AccessTable, change: ChangeAccess, dry_run: bool) -> None:
     """Validate and send the change, print the new table, and warn of the frameworks that lose their roles."""
-    from ...runtime.client import order, query
 
     after = changed_table(before, change.rules, change.removed, change.enforced)
-    frameworks = [row for row in query(*cluster, "frameworks", {}) if row["state"] != "removed"]
+    frameworks = [row for row in cluster.query("frameworks") if row["state"] != "removed"]
     if not dry_run:
-        order(*cluster, change)
+        cluster.order(change)
     _print(after)
     if after.enforced and not before.enforced:
         note(f"the table {'would be' if dry_run else 'is now'} enforced: a client without a rule can start nothing")
@@ -202,15 +201,11 @@ def set_rule(
         typer.Option(metavar="1-15|open", help="Close the tasks' published ports to containers of other segments."),
     ] = None,
     dry_run: DryRun = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Create a rule or replace the given fields of one, and enforce the table."""
     from ...runtime.client import new_id
 
-    cluster = (masters, key_dir, insecure, timeout)
     table = _table(cluster)
     given = {"members": members, "users": users, "roles": roles, "rights": rights}
     fields = {field: tuple(text.replace(",", " ").split()) for field, text in given.items() if text is not None}
@@ -223,39 +218,32 @@ def set_rule(
 def remove(
     name: Name,
     dry_run: DryRun = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Delete a rule. The table stays enforced, even without rules."""
     from ...runtime.client import new_id
 
-    cluster = (masters, key_dir, insecure, timeout)
     table = _table(cluster)
     if all(rule.name != name for rule in table.rules):
         fail(f"there is no rule {name!r}; see: mesos-actor access show")
     _change(cluster, table, ChangeAccess(new_id(), removed=(name,), enforced=table.enforced), dry_run)
 
 
-def off(masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0) -> None:
+def off(cluster: Connection = CLUSTER) -> None:
     """Stop enforcing the table. The rules stay, and the next `access set` enforces them again."""
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
-    order(masters, key_dir, insecure, timeout, ChangeAccess(new_id(), enforced=False))
+    cluster.order(ChangeAccess(new_id(), enforced=False))
     note(OFF)
 
 
 def show(
     as_json: AsJson = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """The access table, and the hosts that do not enforce the limits between its teams. A client without the right
     `all` sees only its own rules."""
-    table = _table(cluster := (masters, key_dir, insecure, timeout))
+    table = _table(cluster)
     if as_json:
         print(json.dumps({"enforced": table.enforced, "rules": [msgspec.structs.asdict(one) for one in table.rules]}))
     else:
@@ -270,24 +258,20 @@ def check(
     subject: Annotated[
         str, typer.Argument(metavar="[SUBJECT]", help="The role, the Unix user, or the id of a task or framework.")
     ] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Say whether a principal may do something, without doing it. Exits with 1 if it may not."""
     if action not in ACTIONS:
         raise typer.BadParameter(f"{action!r} is not one of {', '.join(ACTIONS)}")
     if bool(subject) != (action in ("role", "user", *OF_FRAMEWORK)):
         raise typer.BadParameter(f"{action} takes {'no' if subject else 'a'} SUBJECT")
-    cluster = (masters, key_dir, insecure, timeout)
     problem = _denial(cluster, Access(_table(cluster, principal)), principal, action, subject)
     print(printable(f"no: {problem}") if problem else "yes")
     if problem:
         raise typer.Exit(1)
 
 
-def _denial(cluster: Cluster, access: Access, principal: str, action: str, subject: str) -> str | None:
+def _denial(cluster: Connection, access: Access, principal: str, action: str, subject: str) -> str | None:
     """Why the principal may not do it, or None."""
     if action == "role":
         return access.roles_error(principal, [subject])
@@ -307,14 +291,13 @@ def _denial(cluster: Cluster, access: Access, principal: str, action: str, subje
     )
 
 
-def _framework(cluster: Cluster, subject: str) -> FrameworkInfo:
+def _framework(cluster: Connection, subject: str) -> FrameworkInfo:
     """The framework with this id, or that of the task with this id."""
-    from ...runtime.client import query
 
-    names = sorted({row["framework_id"] for row in query(*cluster, "tasks", {"task_id": subject})}) or [subject]
+    names = sorted({row["framework_id"] for row in cluster.query("tasks", {"task_id": subject})}) or [subject]
     if len(names) > 1:
         fail(f"task {subject!r} exists in several frameworks; give one of them: {', '.join(names)}")
-    rows = query(*cluster, "frameworks", {"framework_id": names[0]})
+    rows = cluster.query("frameworks", {"framework_id": names[0]})
     if not rows:
         fail(f"there is no task or framework {subject!r}; see: mesos-actor tasks")
     return FrameworkInfo(rows[0]["name"], roles=tuple(rows[0]["roles"]), principal=rows[0]["principal"])
@@ -326,14 +309,10 @@ def audit(
     since: Since = "",
     until: Until = "",
     as_json: AsJson = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """The audit log: who gave which order from where, and the answer. Without the right `audit`, only your own."""
-    from ...runtime.client import query
 
     since_us, until_us = period_us(since, until, datetime.now())
-    rows = query(masters, key_dir, insecure, timeout, "audit", {"principal": principal} if principal else {})
+    rows = cluster.query("audit", {"principal": principal} if principal else {})
     print_rows([row for row in rows if since_us <= row["time_us"] <= until_us], LINES, as_json, "no orders match")

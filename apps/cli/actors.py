@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
+from ...runtime.connection import Connection
 from ..terminal.listing import listing
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, note, print_rows
-
-if TYPE_CHECKING:
-    from .submission.jobs import Connection
 
 Namespace = Annotated[str, typer.Option(help="Only this namespace: its name, or the id of its framework.")]
 ACTORS = (
@@ -37,16 +38,12 @@ def register(app: typer.Typer) -> None:
 @listing
 def list_actors(
     namespace: Namespace = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """List running and recently ended actors. REASON says why one waits, or why it ended last."""
-    from .submission.jobs import Connection
 
-    rows = _actors(Connection(masters, key_dir, insecure, timeout), namespace)
+    rows = _actors(cluster, namespace)
     print_rows(rows, ACTORS, as_json, "no actors to show; spawn one from Python with mesos_actor.Cluster")
 
 
@@ -54,17 +51,13 @@ def stop(
     name: Annotated[str, typer.Argument(help="The actor's name.")],
     namespace: Namespace = "",
     keep_state: Annotated[bool, typer.Option("--keep-state", help="Keep its state for the next such actor.")] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
     from ...protocol.errors import InvalidInput, NotFound
     from ...runtime.client import new_id
     from .submission import jobs
 
-    cluster = jobs.Connection(masters, key_dir, insecure, timeout)
     found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]
     if not found:
         raise NotFound(f"there is no actor {name!r}; see: mesos-actor actors list")
@@ -80,7 +73,7 @@ def _actors(cluster: Connection, namespace: str) -> list[Row]:
     def name_of(job: Row) -> str:
         return str(job["name"]).removeprefix("actors-")
 
-    live = (job for job in cluster.frameworks() if job.get("job", {}).get("kind") == "actors")
+    live = (job for job in cluster.query("frameworks") if job.get("job", {}).get("kind") == "actors")
     jobs = [job for job in live if job["state"] != "removed" and namespace in ("", name_of(job), job["framework_id"])]
     rows: list[Row] = []
     for job, shown in zip(jobs, describe(cluster, jobs), strict=True):

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import importlib
-import inspect
 import os
 import sys
+from collections.abc import Sequence
 
 import typer
 from typer.completion import completion_init  # type: ignore[attr-defined]
@@ -15,6 +15,7 @@ from typer.models import CommandInfo
 from ...protocol.errors import ConfigError
 from ..terminal.help_page import Commands
 from .exit_status import Exit, exit_on_error
+from .options import with_connection_options
 from .output import fail
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
@@ -50,14 +51,15 @@ MODULES: dict[str, tuple[str, ...]] = {
 """Module -> its commands. `help_page.SECTIONS` orders them in the help."""
 
 
-def application(command: str = "") -> typer.Typer:
-    """Build the Typer application with only the module that defines `command`, or with all modules if none does. Each
-    command takes 2 ms to build, even if it is not called."""
-    app = _application_of([module for module, commands in MODULES.items() if command in commands] or ["operate"])
-    found = command in map(_name_of, app.registered_commands) or any(
-        group.name == command for group in app.registered_groups
-    )
-    return app if found else _application_of(list(MODULES))
+def application(*words: str) -> typer.Typer:
+    """Build the Typer application with only the command that `words` call, or with all if they call none. Each command
+    takes 2 ms to build, even if it is not called."""
+    name = next(iter(words), "")
+    app = _application_of([module for module, commands in MODULES.items() if name in commands] or ["operate"])
+    if name not in (*map(_name_of, app.registered_commands), *(group.name for group in app.registered_groups)):
+        app = _application_of(list(MODULES))
+    _prepare(app, words)
+    return app
 
 
 def _name_of(command: CommandInfo) -> str:
@@ -99,19 +101,20 @@ def _check_environment() -> None:
         known_variables(os.environ)
 
 
-def _keep_only(app: typer.Typer, words: list[str]) -> None:
-    """Remove the commands that these words do not call, so that Typer does not build them. Keeps all commands of a
-    level on which the words name none, for its help and its errors."""
+def _prepare(app: typer.Typer, words: Sequence[str]) -> None:
+    """Remove the commands that these words do not call, so that Typer does not build them, and give the others their
+    options. Keeps all commands of a level on which the words name none, for its help and its errors."""
     name = next(iter(words), "")
-    if called := [one for one in app.registered_commands if _name_of(one) == name]:
-        app.registered_commands, app.registered_groups = called, []
-    elif groups := [one for one in app.registered_groups if one.name == name]:
-        app.registered_commands, app.registered_groups = [], groups
-        if (group := groups[0].typer_instance) is not None:
-            _keep_only(group, words[1:])
+    commands = [one for one in app.registered_commands if _name_of(one) == name]
+    groups = [one for one in app.registered_groups if one.name == name]
+    if commands or groups:
+        app.registered_commands, app.registered_groups = commands, groups
+    for group in app.registered_groups:
+        if group.typer_instance is not None:
+            _prepare(group.typer_instance, words[1:] if groups else ())
     for one in (*app.registered_commands, app.registered_callback):
-        if one is not None and one.callback is not None:  # Typer would evaluate them several times
-            one.callback.__annotations__ = inspect.get_annotations(one.callback, eval_str=True)
+        if one is not None and one.callback is not None:
+            one.callback = with_connection_options(one.callback)
 
 
 def run(arguments: list[str]) -> None:
@@ -122,14 +125,12 @@ def run(arguments: list[str]) -> None:
             _check_environment()
         except ConfigError as error:
             fail(str(error), Exit.WRONG_USE)
-    name = next(iter(arguments), "")
+    words = arguments
     if completing:
         from .completion import typed_command
 
-        name = typed_command()
-    app = application(name)
-    _keep_only(app, [name] if completing else arguments)
-    command = typer.main.get_command(app)
+        words = [typed_command()]
+    command = typer.main.get_command(application(*words))
     if completing:
         from .completion import add_completion
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from typer._click.shell_completion import CompletionItem
 
 from ...protocol.errors import MesosActorError
+from ...runtime.connection import Connection
 from .output import Row
 
 TIMEOUT_S = 1.5
@@ -97,7 +98,7 @@ def add_completion(command: Any, top: str = "") -> None:
 def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:
     import asyncio
 
-    from ...runtime.client import Client, blocking
+    from ...runtime.client import Client
 
     names: set[str] = set()
 
@@ -110,6 +111,5 @@ def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) ->
 
     # An error message would land in the middle of the user's line; the command itself reports the error.
     with contextlib.suppress(MesosActorError, TimeoutError):
-        where = (given.get("masters") or "", given.get("key_dir") or "", bool(given.get("insecure")))
-        blocking(*where, TIMEOUT_S, collect)
+        Connection(given.get("masters"), given.get("key_dir"), bool(given.get("insecure")), TIMEOUT_S).call(collect)
     return [CompletionItem(name) for name in sorted(names)[:MAX_NAMES]]

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
+from ...runtime.connection import Connection
 from ..terminal.listing import listing
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    SLOWEST_CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, fail, note, print_rows
-
-if TYPE_CHECKING:
-    from .submission.jobs import Connection
 
 Name = Annotated[str, typer.Argument(help="The cron job's name.")]
 CRON_JOBS = (
@@ -46,10 +48,7 @@ def register(app: typer.Typer) -> None:
 
 def apply(
     file: Annotated[Path, typer.Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 30.0,
+    cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Create a cron job, or change the future runs of the one with this name; prints its framework's id.
 
@@ -66,21 +65,17 @@ def apply(
     from .submission import jobs
     from .submission.spec_files import read_spec
 
-    print(jobs.submit(jobs.Connection(masters, key_dir, insecure, timeout), Submission("cron", read_spec(file))))
+    print(jobs.submit(cluster, Submission("cron", read_spec(file))))
 
 
 @listing
 def list_jobs(
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """List the cron jobs, each with its next time and the outcome of its last run."""
     from .submission import jobs
 
-    cluster = jobs.Connection(masters, key_dir, insecure, timeout)
     rows = jobs.describe(cluster, _cron_jobs(cluster))
     print_rows(rows, CRON_JOBS, as_json, "no cron jobs; create one with: mesos-actor cron apply FILE")
     for row in rows:
@@ -91,58 +86,47 @@ def list_jobs(
 @listing
 def history(
     name: Name,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """List the runs of a cron job, including skipped and missed ones. BATCH is an id for wait, tasks and logs."""
-    job = _instruct(name, "show", masters, key_dir, insecure, timeout)
+    job = _instruct(name, "show", cluster)
     print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or 'suspended'}")
 
 
-def trigger(
-    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
-) -> None:
+def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
     """Start a run now, also of a suspended job. Exits with status 1 if the overlap policy skips the run."""
-    run = _instruct(name, "trigger", masters, key_dir, insecure, timeout)["runs"][-1]
+    run = _instruct(name, "trigger", cluster)["runs"][-1]
     if run["outcome"].startswith("skipped"):
         fail(f"{name}: run {run['run']} {run['outcome']}")
     print(f"{name}: run {run['run']} triggered")
 
 
-def suspend(
-    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
-) -> None:
+def suspend(name: Name, cluster: Connection = CLUSTER) -> None:
     """Start no scheduled runs until `cron resume`. Active runs continue."""
-    _instruct(name, "suspend", masters, key_dir, insecure, timeout)
+    _instruct(name, "suspend", cluster)
     print(f"{name}: suspended")
 
 
-def resume(
-    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
-) -> None:
+def resume(name: Name, cluster: Connection = CLUSTER) -> None:
     """Follow the schedule again. Times that passed during the suspension are not run."""
-    print(f"{name}: next run at {_instruct(name, 'resume', masters, key_dir, insecure, timeout)['next']}")
+    print(f"{name}: next run at {_instruct(name, 'resume', cluster)['next']}")
 
 
-def remove(
-    name: Name, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
-) -> None:
+def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     """Remove a cron job and its history. Active runs continue; end them with `teardown`."""
     from ...protocol.ids import FrameworkId
     from ...protocol.messages.scheduler import Teardown
-    from ...runtime.client import new_id, order
-    from .submission.jobs import Connection
+    from ...runtime.client import new_id
 
-    cluster = Connection(masters, key_dir, insecure, timeout)
-    order(*cluster, Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
+    cluster.order(Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
     print(f"{name}: removed")
 
 
 def _cron_jobs(cluster: Connection, name: str = "") -> list[Row]:
-    return [row for row in cluster.named(name) if row.get("job", {}).get("kind") == "cron"]
+    from .submission.jobs import named
+
+    return [row for row in named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
 
 
 def _id_of(cluster: Connection, name: str) -> str:
@@ -156,8 +140,7 @@ def _id_of(cluster: Connection, name: str) -> str:
     return str(found[0]["framework_id"])
 
 
-def _instruct(name: str, verb: str, masters: str, key_dir: str, insecure: bool, timeout_s: float) -> Row:
+def _instruct(name: str, verb: str, cluster: Connection) -> Row:
     from .submission import jobs
 
-    cluster = jobs.Connection(masters, key_dir, insecure, timeout_s)
     return jobs.instruct(cluster, _id_of(cluster, name), {"do": verb})

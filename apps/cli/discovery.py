@@ -8,7 +8,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from ...runtime.connection import Connection
+from .options import (
+    CLUSTER,
+    AsJson,
+    whole,
+)
 from .output import Column, Row, note, print_rows
 
 if TYPE_CHECKING:
@@ -34,10 +39,7 @@ def endpoints(
         bool, typer.Option("--watch", "-w", help="Print all addresses on one line, and again after each change.")
     ] = False,
     port: Annotated[str, typer.Option(metavar="NAME", help="Use this port, such as port1, not the first.")] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """List the addresses of a service's ready copies.
@@ -45,7 +47,7 @@ def endpoints(
     A copy leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
     and --json, each line is a JSON array. A watch continues through changes of leader and outages of the masters.
     """
-    from ...runtime.client import Client, blocking
+    from ...runtime.client import Client
     from ...runtime.endpoints import read_endpoints, watch_endpoints
 
     async def once(client: Client) -> None:
@@ -59,7 +61,7 @@ def endpoints(
             rows = _rows(found, port)
             print(json.dumps(rows) if as_json else " ".join(row["address"] for row in rows), flush=True)
 
-    blocking(masters, key_dir, insecure, timeout, follow if watch else once)
+    cluster.call(follow if watch else once)
 
 
 def dns(
@@ -73,10 +75,7 @@ def dns(
     ttl: Annotated[
         int, typer.Option(metavar="SECONDS", parser=whole(0, 3_600), help="How long clients may cache an answer.")
     ] = 1,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Serve the endpoints of all services by DNS, in the foreground.
 
@@ -88,7 +87,7 @@ def dns(
     from ...features.dns.shell.cache import EndpointCache
     from ...features.dns.shell.server import serving
     from ...features.dns.shell.zone import Zone
-    from ...runtime.client import Client, blocking
+    from ...runtime.client import Client
     from ...runtime.endpoints import refreshed
 
     async def serve(client: Client) -> None:
@@ -97,7 +96,7 @@ def dns(
             note(f"serving the zone {domain} on {bind}, port {bound}")
             await asyncio.Event().wait()
 
-    blocking(masters, key_dir, insecure, timeout, serve)
+    cluster.call(serve)
 
 
 def _rows(found: Sequence[Endpoint], port_name: str) -> list[Row]:

@@ -15,9 +15,13 @@ from typing import Annotated
 import typer
 
 from ...protocol.errors import ConfigError, InvalidInput, Unavailable
+from ...runtime.connection import Connection
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
-from .options import Insecure, KeyDir, Masters, Timeout, choice
+from .options import (
+    CLUSTER,
+    choice,
+)
 from .output import Row, note, printable
 
 POLL_S = 0.3
@@ -43,24 +47,19 @@ def events(
     since: Since = "",
     until: Until = "",
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """The event journal: changes of masters, hosts and frameworks, and tasks that did not finish, with their causes."""
     from ...protocol.messages.events import TOPIC_OF
-    from ...runtime.client import query
 
     prefix = choice(*sorted({*TOPIC_OF, *(one.partition("-")[0] for one in TOPIC_OF)}))(kind)
     if until and follow:
         raise typer.BadParameter("--follow prints future events; leave --until out")
     since_us, until_us = period_us(since, until, datetime.now())
-    cluster = (masters, key_dir, insecure, timeout)
     framework = framework and framework_id_of(cluster, framework)
     fields = {"hostname": host, "agent_id": agent, "framework_id": framework, "task_id": task}
     position, style = "", Style.of(sys.stdout)
-    names = {row["framework_id"]: row["name"] for row in query(*cluster, "frameworks", {})} if style.width else {}
+    names = {row["framework_id"]: row["name"] for row in cluster.query("frameworks")} if style.width else {}
 
     def show(rows: Sequence[Row]) -> str | None:
         nonlocal position
@@ -75,16 +74,14 @@ def events(
     poll(cluster, "events", {name: one for name, one in fields.items() if one}, show)
 
 
-def poll(
-    cluster: tuple[str, str, bool, float], what: str, match: dict[str, str], show: Callable[[Sequence[Row]], str | None]
-) -> None:
+def poll(cluster: Connection, what: str, match: dict[str, str], show: Callable[[Sequence[Row]], str | None]) -> None:
     """Repeat a query until `show` returns None; any other result is the next query's start position.
 
     Raises Unavailable if the first query fails. Later queries wait for a leader.
     """
     import asyncio
 
-    from ...runtime.client import Client, blocking
+    from ...runtime.client import Client
 
     async def repeat(client: Client) -> None:
         after = show(await client.query(what, match))
@@ -95,7 +92,7 @@ def poll(
             except Unavailable as error:
                 note(f"mesos-actor: {error}; still trying")
 
-    blocking(*cluster, repeat)
+    cluster.call(repeat)
 
 
 def local_time(time_us: int) -> str:
@@ -156,14 +153,13 @@ def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sum
         yield from texts
 
 
-def framework_id_of(cluster: tuple[str, str, bool, float], name: str) -> str:
+def framework_id_of(cluster: Connection, name: str) -> str:
     """Return the id of the framework with this name: the one that has not ended, or else the last. Any other text is
     returned as it is. Raises InvalidInput if several have the name."""
-    from ...runtime.client import query
 
-    if query(*cluster, "frameworks", {"framework_id": name}):  # even if somebody has chosen this id as a name
+    if cluster.query("frameworks", {"framework_id": name}):  # even if somebody has chosen this id as a name
         return name
-    named = query(*cluster, "frameworks", {"name": name})
+    named = cluster.query("frameworks", {"name": name})
     ids = [row["framework_id"] for row in [row for row in named if row["state"] != "removed"] or named[-1:]]
     if len(ids) > 1:
         raise InvalidInput(f"{len(ids)} frameworks are named {name!r}; give an id, such as {ids[0]} or {ids[-1]}")

@@ -6,7 +6,8 @@ from typing import Annotated
 
 import typer
 
-from .options import Insecure, KeyDir, Masters, Timeout
+from ...runtime.connection import Connection
+from .options import CLUSTER
 
 TaskName = Annotated[str, typer.Argument(help="The task's id, or a copy of a service (web.0).")]
 OfFramework = Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")]
@@ -29,21 +30,13 @@ def exec_command(
     tty: Annotated[bool, typer.Option("--tty", "-t", help="Give the command a terminal.")] = False,
     raw: Raw = False,
     framework: OfFramework = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Run a command in a running task's container, as the task's user, and exit with the command's status."""
-    from ...runtime.client import blocking
     from .exec_client import run_session
 
     raise typer.Exit(
-        blocking(
-            masters,
-            key_dir,
-            insecure,
-            timeout,
+        cluster.call(
             lambda client: run_session(client, task, framework, command, interactive, tty, raw),
         )
     )
@@ -56,33 +49,23 @@ def attach_command(
     ] = False,
     raw: Raw = False,
     framework: OfFramework = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Show a running task's output from now on, and exit with the task's status. Detaching leaves the task running."""
-    from ...runtime.client import blocking
     from .exec_client import attach
 
-    raise typer.Exit(
-        blocking(masters, key_dir, insecure, timeout, lambda client: attach(client, task, framework, interactive, raw))
-    )
+    raise typer.Exit(cluster.call(lambda client: attach(client, task, framework, interactive, raw)))
 
 
 def signal_command(
     task: TaskName,
     signal: Annotated[str, typer.Argument(help="A name or a number: HUP, SIGUSR1, 15.")],
     framework: OfFramework = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Send a signal to a running task's command, but not to that command's children."""
-    from ...runtime.client import blocking
     from ...runtime.exec_requests import send_signal
     from .exec_client import signal_number
 
     number = signal_number(signal)
-    blocking(masters, key_dir, insecure, timeout, lambda client: send_signal(client, task, framework, number))
+    cluster.call(lambda client: send_signal(client, task, framework, number))

@@ -11,7 +11,8 @@ from typing import TypeVar
 
 from ...protocol.errors import MesosActorError, NotFound
 from ...protocol.ids import is_sidecar
-from ...runtime.client import Client, Row, blocking, find_task, new_id
+from ...runtime.client import Client, Row, find_task, new_id
+from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ...runtime.sandbox_client import SandboxClient
 from .foreign_output import output_filter
@@ -21,13 +22,13 @@ T = TypeVar("T")
 
 
 def in_sandbox(
-    connection: tuple[str, str, bool, float],
+    cluster: Connection,
     task_id: str,
     framework_id: str,
     work: Callable[[SandboxClient], Awaitable[T]],
     or_newest: bool = False,
 ) -> T:
-    """Return the result of `work` in a task's sandbox. `connection`: the first arguments of `blocking`.
+    """Return the result of `work` in a task's sandbox.
     With `or_newest`, `task_id` may also name a framework or a service's copy, and then means its newest task."""
 
     async def find(client: Client) -> T:
@@ -40,7 +41,7 @@ def in_sandbox(
             note(f"mesos-actor: this is {task['task_id']}, the newest task of {task_id}")
         return await work(SandboxClient(client, task))
 
-    return blocking(*connection, find)
+    return cluster.call(find)
 
 
 async def _tasks_of(client: Client, name: str) -> list[Row]:

@@ -7,9 +7,14 @@ from typing import Annotated
 
 import typer
 
+from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .exec_command import OfFramework, Raw, TaskName
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from .options import (
+    CLUSTER,
+    AsJson,
+    whole,
+)
 from .output import Column, age, print_rows, size
 
 COLUMNS = (
@@ -44,10 +49,7 @@ def ls(
     task: TaskName,
     path: InSandbox = ".",
     framework: OfFramework = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """List a directory of a task's sandbox."""
@@ -55,7 +57,7 @@ def ls(
 
     from .file_transfer import in_sandbox
 
-    entries, _ = in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: box.entries(path))
+    entries, _ = in_sandbox(cluster, task, framework, lambda box: box.entries(path))
     print_rows([asdict(entry) for entry in entries], COLUMNS, as_json, f"{path} is empty")
 
 
@@ -64,15 +66,12 @@ def cat(
     path: InSandbox,
     raw: Raw = False,
     framework: OfFramework = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Print a file of a task's sandbox."""
     from .file_transfer import in_sandbox, print_file
 
-    in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: print_file(box, path, is_raw=raw))
+    in_sandbox(cluster, task, framework, lambda box: print_file(box, path, is_raw=raw))
 
 
 def tail(
@@ -82,10 +81,7 @@ def tail(
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Continue until the task has ended.")] = False,
     raw: Raw = False,
     framework: OfFramework = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Print the last lines of a file of a task's sandbox."""
     from ...runtime.sandbox_client import SandboxClient
@@ -94,7 +90,7 @@ def tail(
     async def work(sandbox: SandboxClient) -> None:
         await print_file(sandbox, path, await sandbox.start_of_last(path, lines), follow, raw)
 
-    in_sandbox((masters, key_dir, insecure, timeout), task, framework, work)
+    in_sandbox(cluster, task, framework, work)
 
 
 def cp(
@@ -102,10 +98,7 @@ def cp(
     path: InSandbox,
     target: Annotated[str, typer.Argument(help="A file or directory of this host.")],
     framework: OfFramework = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Copy a file or a directory from a task's sandbox to this host.
 
@@ -113,4 +106,4 @@ def cp(
     """
     from .file_transfer import copy_out, in_sandbox
 
-    in_sandbox((masters, key_dir, insecure, timeout), task, framework, lambda box: copy_out(box, path, target))
+    in_sandbox(cluster, task, framework, lambda box: copy_out(box, path, target))

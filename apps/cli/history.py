@@ -10,19 +10,24 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...protocol.errors import InvalidInput, NotFound
+from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import printable
 from ..terminal.listing import listing
 from ..terminal.table import Row
 from .events import Since, Until, period_us
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, whole
+from .options import (
+    SLOWEST_CLUSTER,
+    AsJson,
+    choice,
+    whole,
+)
 from .output import note, print_rows
 from .views import history_tables
 
 if TYPE_CHECKING:
     from ...protocol.messages.history import QueryHistory
 
-Cluster = tuple[str, str, bool, float]
 
 SHOWN_ROWS = 50
 TABLES = {"tasks": "tasks", "batches": "frameworks", "frameworks": "frameworks", "usage": "usage"}
@@ -75,10 +80,7 @@ def history(
     ] = None,
     export: Annotated[str, typer.Option(metavar="FILE", help="Write a .csv or .parquet file; -: CSV to stdout.")] = "",
     as_json: AsJson = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 30.0,
+    cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Past and running tasks, batches, and usage by day, principal and role. Days are in UTC, other times are local."""
     from ...protocol.messages.history import QueryHistory
@@ -96,7 +98,6 @@ def history(
         raise InvalidInput("--export and --json are two formats; leave one out")
     query = QueryHistory(new_id(), table, match, groups, max(0, since_us), max(1, round(until_us)) if until else 0)  # type: ignore[arg-type]
     most = (0 if export or as_json or groups else SHOWN_ROWS) if limit is None else limit
-    cluster = (masters, key_dir, insecure, timeout)
     if export:
         _export(cluster, query, most, export)
         return
@@ -108,12 +109,12 @@ def history(
         note(f"these are the newest {most}; --limit 0 shows all")
 
 
-def _read(cluster: Cluster, query: QueryHistory, most: int, take: Callable[[Sequence[Row]], None]) -> bool:
+def _read(cluster: Connection, query: QueryHistory, most: int, take: Callable[[Sequence[Row]], None]) -> bool:
     """Pass each page to `take`, up to `most` rows (0: all). Returns whether there are more."""
     from msgspec.structs import replace
 
     from ...protocol.messages.clients import MAX_PAGE
-    from ...runtime.client import Client, blocking, new_id
+    from ...runtime.client import Client, new_id
 
     async def read(client: Client) -> bool:
         count, after = 0, ""
@@ -127,10 +128,10 @@ def _read(cluster: Cluster, query: QueryHistory, most: int, take: Callable[[Sequ
             shown.text = f"reading the history: {count:,} rows so far"
 
     with activity("reading the history") as shown:
-        return blocking(*cluster, read)
+        return cluster.call(read)
 
 
-def _export(cluster: Cluster, query: QueryHistory, most: int, target: str) -> None:
+def _export(cluster: Connection, query: QueryHistory, most: int, target: str) -> None:
     from ...features.history.shell.export import exporting
     from ...features.history.shell.queries import column_types
 
@@ -150,10 +151,7 @@ def trace(
     task: Annotated[str, typer.Argument(metavar="TASK")],
     framework: Annotated[str, typer.Option(help="The task's framework id. Without it: the newest such task.")] = "",
     as_json: AsJson = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 30.0,
+    cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Each step of one task, from its submission to its exit, with its time."""
     import msgspec
@@ -164,7 +162,7 @@ def trace(
 
     match = {"task_id": task, **({"framework_id": framework} if framework else {})}
     rows: list[Row] = []
-    has_more = _read((masters, key_dir, insecure, timeout), QueryHistory(new_id(), "tasks", match), 1, rows.extend)
+    has_more = _read(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)
     if not rows:
         raise NotFound(f"the history has no task {task!r}; if it was not launched, see: mesos-actor why BATCH")
     row = msgspec.convert([rows[0][name] for name in TaskHistory.__struct_fields__], TaskHistory)

@@ -22,16 +22,18 @@ from ...protocol.messages.hosts import (
 )
 from ...protocol.messages.values import Unavailability
 from ...protocol.validation.hosts import check_maintenance, is_ip
+from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .events import agents_named, holder_text, local_time, poll
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
 Machines = Annotated[list[str], typer.Argument(metavar="HOST...", help="Host names or IP addresses.")]
 Reason = Annotated[str, typer.Option(metavar="TEXT", help="Shown by why and events.")]
-Cluster = tuple[str, str, bool, float]
-"""The values of --masters, --key-dir, --insecure and --timeout."""
 
 MACHINES = (
     Column("HOST", "hostname"),
@@ -63,22 +65,21 @@ def register(app: typer.Typer) -> None:
     app.add_typer(maintenance, name="maintenance")
 
 
-def agents_of(cluster: Cluster, host: str) -> list[Row]:
+def agents_of(cluster: Connection, host: str) -> list[Row]:
     """The rows of the agents that `host` names. Exits if there is none."""
-    from ...runtime.client import query
 
-    found = [row for row in agents_named(query(*cluster, "agents", {}), host) if row["state"] != "gone"]
+    found = [row for row in agents_named(cluster.query("agents"), host) if row["state"] != "gone"]
     if not found:
         fail(f"there is no host or agent {host!r}, or it is gone; see: mesos-actor agents")
     return found
 
 
-def _cordon(cluster: Cluster, host: str, reason: str, how: Drain | None) -> list[Row]:
-    from ...runtime.client import new_id, order
+def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> list[Row]:
+    from ...runtime.client import new_id
 
     agents = agents_of(cluster, host)
     for agent in agents:
-        order(*cluster, CordonAgent(new_id(), agent["agent_id"], reason, how))
+        cluster.order(CordonAgent(new_id(), agent["agent_id"], reason, how))
         print(f"{_name(agent)}: {'draining' if how else 'cordoned'}", flush=True)
     return agents
 
@@ -90,13 +91,10 @@ def _name(agent: Row) -> str:
 def cordon(
     host: Host,
     reason: Reason = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Start no new tasks on a host. Running tasks stay."""
-    _cordon((masters, key_dir, insecure, timeout), host, reason, None)
+    _cordon(cluster, host, reason, None)
 
 
 def drain(
@@ -109,24 +107,20 @@ def drain(
     mark_gone: Annotated[bool, typer.Option("--mark-gone", help="Remove the agent for good once it is empty.")] = False,
     watch: Annotated[bool, typer.Option("--watch", help="Show the progress until the host is empty.")] = False,
     reason: Reason = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Cordon a host and move its tasks away.
 
     Services start replacements first and keep their min_instances. Python calls finish. Other tasks are killed at the
     deadline; batches run them again and count no retry. The drain continues if this command ends.
     """
-    cluster = (masters, key_dir, insecure, timeout)
     grace_ms = duration_ms(max_grace, "--max-grace") if max_grace else -1
     agents = _cordon(cluster, host, reason, Drain(duration_ms(deadline, "--deadline"), grace_ms, mark_gone, force))
     for agent in agents if watch else ():
         _watch(cluster, agent, mark_gone)
 
 
-def _watch(cluster: Cluster, agent: Row, until_gone: bool) -> None:
+def _watch(cluster: Connection, agent: Row, until_gone: bool) -> None:
     shown, name = "", _name(agent)
 
     def show(rows: Sequence[Row]) -> str | None:
@@ -147,15 +141,13 @@ def _watch(cluster: Cluster, agent: Row, until_gone: bool) -> None:
     poll(cluster, "why", {"agent_id": agent["agent_id"]}, show)
 
 
-def uncordon(
-    host: Host, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
-) -> None:
+def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
     """Reactivate a host: end its cordon, drain or quarantine, so that it gets tasks again."""
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
-    for agent in agents_of((masters, key_dir, insecure, timeout), host):
+    for agent in agents_of(cluster, host):
         if agent.get("cordon") or agent.get("failures"):
-            order(masters, key_dir, insecure, timeout, UncordonAgent(new_id(), agent["agent_id"]))
+            cluster.order(UncordonAgent(new_id(), agent["agent_id"]))
         otherwise = "its failures are forgotten" if agent.get("failures") else "was not cordoned"
         print(f"{_name(agent)}: {'uncordoned' if agent.get('cordon') else otherwise}")
 
@@ -164,20 +156,17 @@ def schedule(
     hosts: Machines,
     start: Annotated[str, typer.Option(metavar="TIME", help="2030-01-31T22:00, or a delay such as 2h.")] = "0s",
     duration: Annotated[str, typer.Option(metavar="DURATION", help="Such as 30m. Without it: indefinite.")] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Announce maintenance to the frameworks that use these hosts. No task is stopped: use drain for that."""
-    from ...runtime.client import new_id, order, query
+    from ...runtime.client import new_id
 
     period = Unavailability(_start_ns(start), duration_ms(duration, "--duration") * 1_000_000 if duration else None)
     windows = (MaintenanceWindow(tuple(MachineId(ip=one) if is_ip(one) else MachineId(one) for one in hosts), period),)
     check_maintenance(Maintenance(windows))
-    order(masters, key_dir, insecure, timeout, ChangeMaintenance(new_id(), "add", windows))
+    cluster.order(ChangeMaintenance(new_id(), "add", windows))
     print(f"{', '.join(hosts)}: maintenance from {local_time(period.start_ns // 1_000)}")
-    for row in query(masters, key_dir, insecure, timeout, "maintenance", {}):
+    for row in cluster.query("maintenance"):
         if (name := row["hostname"] or row["ip"]) in hosts and not row["agents"]:
             note(f"mesos-actor: no agent runs on {name} now; see: mesos-actor agents")
 
@@ -193,32 +182,26 @@ def _start_ns(text: str) -> int:
 
 @listing
 def list_machines(
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The maintenance schedule, with the frameworks' answers to its inverse offers."""
-    from ...runtime.client import query
 
-    print_rows(query(masters, key_dir, insecure, timeout, "maintenance", {}), MACHINES, as_json, "no maintenance")
+    print_rows(cluster.query("maintenance"), MACHINES, as_json, "no maintenance")
 
 
 def _machine_command(action: str) -> Callable[..., None]:
-    def command(
-        hosts: Machines, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
-    ) -> None:
-        from ...runtime.client import new_id, order, query
+    def command(hosts: Machines, cluster: Connection = CLUSTER) -> None:
+        from ...runtime.client import new_id
 
-        rows = query(masters, key_dir, insecure, timeout, "maintenance", {})
+        rows = cluster.query("maintenance")
         machines: list[MachineId] = []
         for host in hosts:
             found = [row for row in rows if host and host.lower() in (row["hostname"].lower(), row["ip"])]
             if not found:
                 fail(f"{host!r} is not in the maintenance schedule; see: mesos-actor maintenance list")
             machines += (MachineId(row["hostname"], row["ip"]) for row in found)
-        order(masters, key_dir, insecure, timeout, ChangeMaintenance(new_id(), action, machines=tuple(machines)))
+        cluster.order(ChangeMaintenance(new_id(), action, machines=tuple(machines)))
         print(f"{', '.join(hosts)}: {'cancelled' if action == 'cancel' else action}")
 
     return command

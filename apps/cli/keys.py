@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...protocol.ids import Node, node_of
-from .options import KeyDir, Masters, Timeout
+from .options import CLUSTER, KeyDir, SecureConnection
 from .output import fail
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def register(app: typer.Typer) -> None:
     app.add_typer(group, name="keys")
 
 
-def _directory(key_dir: str) -> Path:
+def _directory(key_dir: str | Path | None) -> Path:
     from ...transport.security import user_key_dir
 
     return Path(key_dir).expanduser() if key_dir else user_key_dir()
@@ -50,31 +50,27 @@ def rotate(key_dir: KeyDir = "") -> None:
 
 def retire(
     force: Annotated[bool, typer.Option("--force", help="Do not ask the cluster what still needs that key.")] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    timeout: Timeout = 5.0,
+    cluster: SecureConnection = CLUSTER,
 ) -> None:
     """End a rotation: make the previous cluster key invalid, unless a process or a secret still needs it."""
-    from ...runtime.client import query
     from ...runtime.credentials import credentials
     from ...transport import key_files
 
-    keys = key_files.master_keys(directory := _directory(key_dir))
+    keys = key_files.master_keys(directory := _directory(cluster.key_dir))
     if keys.previous_public is None:
         fail("there is no previous key; a rotation begins with: mesos-actor keys rotate")
     if not force:
-        cluster = (masters, key_dir, False, timeout)
-        agents = [row["address"] for row in query(*cluster, "agents", {"state": "active"})]
-        of_masters = list(map(node_of, credentials(masters, key_dir)[0]))
+        agents = [row["address"] for row in cluster.query("agents", {"state": "active"})]
+        of_masters = list(map(node_of, credentials(cluster.masters, cluster.key_dir)[0]))
         nodes = list(dict.fromkeys((*of_masters, *map(node_of, agents))))
-        old, silent = asyncio.run(_without_new_key(nodes, keys, timeout))
+        old, silent = asyncio.run(_without_new_key(nodes, keys, cluster.timeout_s))
         if old:
             fail(f"{len(old)} processes do not know the new key yet; copy the files to {', '.join(old[:MAX_LISTED])}")
         if down := ", ".join(node for node in of_masters if node in silent):
             fail(
                 f"the master {down} would go on admitting the previous key; start it with the new files, or use --force"
             )
-        if secrets := query(*cluster, "secrets", {"key": "previous"}):
+        if secrets := cluster.query("secrets", {"key": "previous"}):
             fail(f"{len(secrets)} secrets are not encrypted with the new key yet; try again in a moment")
     key_files.retire(directory)
     print(

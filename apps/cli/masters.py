@@ -7,9 +7,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from ...runtime.connection import Connection
+from ...runtime.progress import activity
 from ..terminal.listing import listing
 from .exit_status import Exit
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    SLOW_CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, fail, note, print_rows, size
 
 if TYPE_CHECKING:
@@ -44,10 +50,7 @@ MASTERS = (
 @listing
 def show_masters(
     context: typer.Context,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The masters: who leads (*), and how far each has come with the registry.
@@ -67,9 +70,10 @@ def show_masters(
     if context.invoked_subcommand is not None:
         _refuse_options_before(context)
         return
-    from ...runtime.registry_client import describe_masters
+    from ...runtime.registry_client import describe
 
-    standings = describe_masters(masters, key_dir, insecure, timeout)
+    with activity("asking the masters"):
+        standings = cluster.call(describe)
     rows = master_rows(standings)
     print_rows(rows, MASTERS, as_json, "no masters")
     for row in rows:
@@ -179,21 +183,19 @@ def _waits(row: Row) -> str:
 
 def transfer(
     to: Annotated[str, typer.Argument(metavar="[HOST:PORT]", help="Who is to lead. Without it: who has most.")] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 10.0,
+    cluster: Connection = SLOW_CLUSTER,
 ) -> None:
     """Have another master lead, without a gap that anybody notices; prints who leads then.
 
     \b
     Example, before the leading master's host is taken down: mesos-actor masters transfer 10.0.0.2:5050
     """
+    from ...runtime import registry_client
     from ...runtime.config_values import host_and_port, join_host_port
-    from ...runtime.registry_client import transfer_leadership
 
     wanted = join_host_port(*host_and_port("transfer", to)) if to else ""
-    leader = transfer_leadership(masters, key_dir, insecure, timeout, wanted)
+    with activity("waiting for the new leader"):
+        leader = cluster.call(lambda client: registry_client.transfer(client, wanted))
     print(f"{leader} leads")
     if wanted and leader != wanted:
         fail(f"{wanted} did not get the lead, {leader} did; see: mesos-actor masters")

@@ -10,10 +10,16 @@ import msgspec
 import typer
 
 from ...protocol.errors import InvalidInput, Unavailable
+from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout, whole
+from .options import (
+    CLUSTER,
+    SLOWEST_CLUSTER,
+    AsJson,
+    whole,
+)
 from .output import Column, Row, fail, note, print_rows
 
 
@@ -51,10 +57,7 @@ Wait = Annotated[
 def apply(
     file: Annotated[Path, typer.Argument(help="The service, as TOML or JSON; - reads standard input.")],
     wait: Wait = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 30.0,
+    cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a service, or change the one of this name copy by copy; prints its framework's id.
 
@@ -77,7 +80,7 @@ def apply(
     data = read_spec(file)
     spec = service_spec(data)
     check_record_size(len(msgspec.msgpack.encode(spec)))
-    found = _services(masters, key_dir, insecure, timeout, spec.name)
+    found = _services(cluster, spec.name)
     # Any framework can take a service's name and labels. One of another role must not be sent the spec.
     running = [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
     if len(running) > 1:
@@ -85,35 +88,32 @@ def apply(
     framework_id = ""
     if running:
         try:
-            shown = _instruct(masters, key_dir, insecure, timeout, running[0], {"do": "apply", "spec": data})
+            shown = _instruct(cluster, running[0], {"do": "apply", "spec": data})
             framework_id = shown["framework_id"]
         except Unavailable:
-            if _services(masters, key_dir, insecure, timeout, spec.name):
+            if _services(cluster, spec.name):
                 raise
             # It was being removed, and has ended just now.
     if not framework_id:
         spec.check_names()
-        framework_id = jobs.submit(jobs.Connection(masters, key_dir, insecure, timeout), Submission("service", data))
+        framework_id = jobs.submit(cluster, Submission("service", data))
     print(framework_id, flush=True)
     if wait:
-        _wait_until_updated(masters, key_dir, insecure, timeout, spec.name)
+        _wait_until_updated(cluster, spec.name)
 
 
 @listing
 def list_services(
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look at
     mesos-actor tasks, and at their logs."""
-    from .submission.jobs import Connection, describe
+    from .submission.jobs import describe
 
     rows: list[Row] = []
-    found = _services(masters, key_dir, insecure, timeout, "")
-    for framework, shown in zip(found, describe(Connection(masters, key_dir, insecure, timeout), found), strict=True):
+    found = _services(cluster, "")
+    for framework, shown in zip(found, describe(cluster, found), strict=True):
         state = "removing" if shown.get("removing") else "active"
         row: Row = {**shown, "copies": []} if "away" in shown else {**shown, "state": state}
         if not _is_readable(row):
@@ -196,64 +196,52 @@ def _failing(name: str, copy: Row) -> str:
 def scale(
     name: Annotated[str, typer.Argument(help="The service's name.")],
     instances: Annotated[int, typer.Argument(help="How many copies.", parser=whole(0))],
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Have another number of copies; those that run are not replaced."""
-    framework = _the_service(masters, key_dir, insecure, timeout, name)
-    _instruct(masters, key_dir, insecure, timeout, framework, {"do": "scale", "instances": instances})
+    framework = _the_service(cluster, name)
+    _instruct(cluster, framework, {"do": "scale", "instances": instances})
     print(f"{name}: {instances} wanted")
 
 
 def restart(
     name: Annotated[str, typer.Argument(help="The service's name.")],
     wait: Wait = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Replace every copy by a new one of the same version, as an update does."""
-    _change(masters, key_dir, insecure, timeout, name, "restart", wait)
+    _change(cluster, name, "restart", wait)
 
 
 def retry(
     name: Annotated[str, typer.Argument(help="The service's name.")],
     wait: Wait = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Try now what waits after failures, was given up, or belongs to an update that has stopped."""
-    _change(masters, key_dir, insecure, timeout, name, "retry", wait)
+    _change(cluster, name, "retry", wait)
 
 
 def rollback(
     name: Annotated[str, typer.Argument(help="The service's name.")],
     wait: Wait = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Go back to the last version before this one that ran well, copy by copy. The number of copies stays as it is."""
-    _change(masters, key_dir, insecure, timeout, name, "rollback", wait)
+    _change(cluster, name, "rollback", wait)
 
 
-def _change(masters: str, key_dir: str, insecure: bool, timeout: float, name: str, what: str, wait: bool) -> None:
-    framework = _the_service(masters, key_dir, insecure, timeout, name)
-    shown = _instruct(masters, key_dir, insecure, timeout, framework, {"do": what})
+def _change(cluster: Connection, name: str, what: str, wait: bool) -> None:
+    framework = _the_service(cluster, name)
+    shown = _instruct(cluster, framework, {"do": what})
     print(f"{name}: {what}, to run version {shown['version']}", flush=True)
     if not shown["instances"]:
         note(f"mesos-actor: {name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
     if wait:
-        _wait_until_updated(masters, key_dir, insecure, timeout, name)
+        _wait_until_updated(cluster, name)
 
 
-def _wait_until_updated(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> None:
+def _wait_until_updated(cluster: Connection, name: str) -> None:
     """Return when every copy runs the wanted version and is healthy. Ends with status 1 when the update has stopped, or
     a new service does not come up."""
     from ...features.jobs.specs.durations import duration_ms
@@ -261,8 +249,8 @@ def _wait_until_updated(masters: str, key_dir: str, insecure: bool, timeout: flo
     told, last, since_s = "", "", time.monotonic()
     with activity(f"waiting for {name}") as shown:
         while True:
-            framework = _the_service(masters, key_dir, insecure, timeout, name)
-            row = _instruct(masters, key_dir, insecure, timeout, framework, {"do": "show"})
+            framework = _the_service(cluster, name)
+            row = _instruct(cluster, framework, {"do": "show"})
             update = row.get("update")
             if update is None:
                 fail(f"{name}: its scheduler is of an earlier release and does not tell how an update goes")
@@ -292,27 +280,24 @@ def _wait_until_updated(masters: str, key_dir: str, insecure: bool, timeout: flo
 
 def remove(
     name: Annotated[str, typer.Argument(help="The service's name.")],
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """End a service and all its copies. Their volumes stay until `volume destroy`."""
-    framework = _the_service(masters, key_dir, insecure, timeout, name)
-    _instruct(masters, key_dir, insecure, timeout, framework, {"do": "remove"})
+    framework = _the_service(cluster, name)
+    _instruct(cluster, framework, {"do": "remove"})
     print(f"{name}: being removed")
 
 
-def _services(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> list[Row]:
+def _services(cluster: Connection, name: str) -> list[Row]:
     """Return the services that have not ended, optionally filtered by name."""
-    from .submission.jobs import Connection
+    from .submission.jobs import named
 
-    rows = Connection(masters, key_dir, insecure, timeout).named(name)
+    rows = named(cluster, name)
     return [row for row in rows if row.get("labels", {}).get("mesos-actor/kind") == "service"]
 
 
-def _the_service(masters: str, key_dir: str, insecure: bool, timeout: float, name: str) -> Row:
-    found = _services(masters, key_dir, insecure, timeout, name)
+def _the_service(cluster: Connection, name: str) -> Row:
+    found = _services(cluster, name)
     if not found:
         fail(f"there is no service {name!r}; see: mesos-actor service list")
     if len(found) > 1:
@@ -326,9 +311,7 @@ def _ambiguous(name: str, found: list[Row]) -> str:
     return ambiguity("services", name, found)
 
 
-def _instruct(
-    masters: str, key_dir: str, insecure: bool, timeout: float, framework: Row, wanted: dict[str, Any]
-) -> dict[str, Any]:
+def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> dict[str, Any]:
     """Send an instruction to a service and return its resulting state."""
     if framework["state"] != "active" and "job" not in framework:
         fail(
@@ -336,24 +319,21 @@ def _instruct(
             f"start it again with: mesos-actor submit --resume {framework['framework_id']}; or end the service with: "
             f"mesos-actor teardown {framework['framework_id']}"
         )
-    from .submission.jobs import Connection, instruct
+    from .submission.jobs import instruct
 
-    return instruct(Connection(masters, key_dir, insecure, timeout), framework["framework_id"], wanted)
+    return instruct(cluster, framework["framework_id"], wanted)
 
 
 def weight(
     role: Annotated[str, typer.Argument(help="The role.")],
     value: Annotated[str, typer.Argument(help="Its weight; 1 is the default, 2 gets twice as much.")],
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Set how much a role counts when roles compete."""
     from ...protocol.ids import Role, role_error
     from ...protocol.messages.clients import SetRoleWeight
     from ...protocol.resources.bundle import Resources
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
     if problem := role_error(role):
         raise typer.BadParameter(problem)
@@ -363,23 +343,20 @@ def weight(
         weight_milli = 0
     if weight_milli <= 0:
         raise typer.BadParameter(f"{value} is no weight; give a number above 0 with at most three decimals")
-    order(masters, key_dir, insecure, timeout, SetRoleWeight(new_id(), Role(role), weight_milli))
+    cluster.order(SetRoleWeight(new_id(), Role(role), weight_milli))
     print(f"{role}: weight {value}")
 
 
 def gone(
     agent: Annotated[str, typer.Argument(help="The agent's id.")],
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Declare that an agent never comes back: its tasks are gone and its id is banned."""
     from ...protocol.ids import AgentId
     from ...protocol.messages.clients import MarkAgentGone
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
-    order(masters, key_dir, insecure, timeout, MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
+    cluster.order(MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
     print(f"{agent} is gone")
 
 

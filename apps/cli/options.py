@@ -1,11 +1,19 @@
-"""The options that every command which talks to a cluster takes, declared once."""
+"""Parsers of options, and the options that many commands share.
+
+A command that talks to a cluster has the parameter `cluster: Connection = CLUSTER`, which its user sees as --masters,
+--key-dir, --insecure and --timeout.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated
+from functools import wraps
+from inspect import Parameter, Signature, signature
+from typing import Annotated, Any
 
 import typer
+
+from ...runtime.connection import Connection
 
 MAX_SECONDS = 100 * 365 * 24 * 3_600
 """Longer durations are rejected, as in the master, because they could overflow a clock."""
@@ -85,4 +93,41 @@ Timeout = Annotated[
         "--timeout", metavar="SECONDS", help="Give up when no master answers for so long.", parser=seconds(0.1)
     ),
 ]
+SecureConnection = Annotated[Connection, "without --insecure"]
+"""The parameter `cluster` of a command that makes no sense without keys."""
+
+CLUSTER = Connection()
+SLOW_CLUSTER = Connection(timeout_s=10.0)
+SLOWEST_CLUSTER = Connection(timeout_s=30.0)
+"""Defaults for the parameter `cluster`; they differ in the default of --timeout."""
+
+
+def with_connection_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Return `command` as Typer needs it: with the four options in place of its parameter `cluster`, if it has one, and
+    with evaluated annotations, which Typer would evaluate several times."""
+    parameters: list[Parameter] = []
+    fields: dict[str, tuple[object, object]] = {}
+    for parameter in signature(command, eval_str=True).parameters.values():
+        if parameter.name != "cluster":
+            parameters.append(parameter)
+            continue
+        fields = {"masters": (Masters, ""), "key_dir": (KeyDir, ""), "insecure": (Insecure, False)}
+        fields["timeout_s"] = (Timeout, parameter.default.timeout_s)
+        if parameter.annotation == SecureConnection:
+            del fields["insecure"]
+        parameters += (
+            parameter.replace(name=name, annotation=kind, default=one) for name, (kind, one) in fields.items()
+        )
+
+    @wraps(command)
+    def call(**given: Any) -> None:
+        if fields:
+            given["cluster"] = Connection(**{name: given.pop(name) for name in fields})
+        command(**given)
+
+    vars(call)["__signature__"] = Signature(parameters)
+    call.__annotations__ = {one.name: one.annotation for one in parameters}
+    return call
+
+
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON for programs instead of a table.")]

@@ -6,7 +6,8 @@ from typing import Annotated
 
 import typer
 
-from .options import Insecure, KeyDir, Masters, Timeout, whole
+from ...runtime.connection import Connection
+from .options import CLUSTER, whole
 from .output import note
 
 
@@ -20,10 +21,7 @@ def page(
         int, typer.Option(metavar="N", parser=whole(0, 65_535), help="The port on 127.0.0.1; 0: any free one.")
     ] = 8050,
     read_only: Annotated[bool, typer.Option("--read-only", help="Allow no actions, as for a shared screen.")] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Serve the cluster's web page on this host, and print its address. It has the rights of your key.
 
@@ -32,12 +30,15 @@ def page(
     import asyncio
 
     from ...features.page.shell.process import serve
-    from ...runtime.client import blocking
     from ...runtime.credentials import credentials
 
     def show(address: str) -> None:
         print(address, flush=True)
         note("Open this address in a browser. Ctrl-C stops the page.")
 
-    blocking(masters, key_dir, insecure, timeout, lambda client: client.leader())  # for its advice if none answers
-    asyncio.run(serve(*credentials(masters, key_dir, insecure), port, timeout, show, read_only))
+    cluster.call(lambda client: client.leader())  # for its advice if none answers
+    asyncio.run(
+        serve(
+            *credentials(cluster.masters, cluster.key_dir, cluster.insecure), port, cluster.timeout_s, show, read_only
+        )
+    )

@@ -7,11 +7,14 @@ from typing import Annotated
 
 import typer
 
+from ...runtime.connection import Connection
 from ..terminal.cells import MEBIBYTE_RESOURCES
 from ..terminal.listing import listing
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, fail, print_rows
-from .show import ask
 from .views.tables import resource_columns
 
 RoleName = Annotated[str, typer.Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
@@ -47,14 +50,11 @@ def register(app: typer.Typer) -> None:
 
 @listing
 def list_quotas(
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The roles with a quota or a default limit, and what each consumes with those below it: `2/4` is 2 of 4."""
-    print_rows(ask(masters, key_dir, insecure, timeout, "quotas", {}), QUOTAS, as_json, "no role has a quota")
+    print_rows(cluster.query("quotas"), QUOTAS, as_json, "no role has a quota")
 
 
 def set_quota(
@@ -68,10 +68,7 @@ def set_quota(
     force: Annotated[
         bool, typer.Option("--force", help="Accept guarantees above the capacity, and limits below the consumption.")
     ] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Replace a role's guarantees, its limits, or both. The one that is not given stays as it is.
 
@@ -80,32 +77,30 @@ def set_quota(
     from ...protocol.ids import Role
     from ...protocol.messages.quotas import Quota, UpdateQuotas
     from ...protocol.validation.quotas import amounts_text
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
     if guarantee is None and limit is None:
         raise typer.BadParameter("give --guarantee, --limit or both")
     guarantees, limits = _parse("--guarantee", guarantee or "none"), _parse("--limit", limit or "none")
     if guarantee is None or limit is None:
-        for row in ask(masters, key_dir, insecure, timeout, "quotas", {"role": role}):
+        for row in cluster.query("quotas", {"role": role}):
             guarantees = _milli(row["guarantees"]) if guarantee is None else guarantees
             limits = _milli(row["limits"]) if limit is None else limits
-    order(masters, key_dir, insecure, timeout, UpdateQuotas(new_id(), (Quota(Role(role), guarantees, limits),), force))
+    cluster.order(UpdateQuotas(new_id(), (Quota(Role(role), guarantees, limits),), force))
     shown = [amounts_text(one, ";") if one else "none" for one in (guarantees, limits)]
     print(f"{role}: guarantee {shown[0]}, limit {shown[1]}")
 
 
-def remove(
-    role: RoleName, masters: Masters = "", key_dir: KeyDir = "", insecure: Insecure = False, timeout: Timeout = 5.0
-) -> None:
+def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
     """Remove a role's guarantees and limits. The roles below it keep theirs."""
     from ...protocol.ids import Role
     from ...protocol.messages.quotas import Quota, UpdateQuotas
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
-    rows = ask(masters, key_dir, insecure, timeout, "quotas", {"role": role})
+    rows = cluster.query("quotas", {"role": role})
     if not any(row["guarantees"] or row["limits"] for row in rows):
         fail(f"role {role!r} has no quota; see: mesos-actor quota list")
-    order(masters, key_dir, insecure, timeout, UpdateQuotas(new_id(), (Quota(Role(role)),)))
+    cluster.order(UpdateQuotas(new_id(), (Quota(Role(role)),)))
     print(f"{role}: no quota")
 
 

@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from ...runtime.connection import Connection
+from ...runtime.progress import activity
+from .options import (
+    CLUSTER,
+    SLOW_CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, age, fail, note, print_object, print_rows
 
 if TYPE_CHECKING:
@@ -101,10 +107,7 @@ def _left(row: Row) -> str:
 
 def show(
     stale: Stale = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """What is replicated: the cluster, its masters' disks, agents, frameworks, weights; and what the frameworks of each
@@ -117,7 +120,7 @@ def show(
     """
     from ...raft.backup import decode_backup, digest
 
-    text = _ask_for_registry(masters, key_dir, insecure, timeout, stale)
+    text = _ask_for_registry(cluster, stale)
     backup = decode_backup(text.data)
     tables = [*_tables(), *UNCOUNTED_TABLES]
     kinds: dict[str, list[Row]] = {kind: [] for kind in ("ClusterRecord", *(kind for kind, _, _ in tables))}
@@ -181,10 +184,11 @@ def _plain(backup: Backup) -> list[dict[str, Any]]:
     return [msgspec.to_builtins(record) for record in backup.records]
 
 
-def _ask_for_registry(masters: str, key_dir: str, insecure: bool, timeout: float, stale: bool) -> RegistryText:
-    from ...runtime.registry_client import registry_text
+def _ask_for_registry(cluster: Connection, stale: bool) -> RegistryText:
+    from ...runtime.registry_client import read_registry
 
-    return registry_text(masters, key_dir, insecure, timeout, stale)
+    with activity("reading the registry"):
+        return cluster.call(lambda client: read_registry(client, stale))
 
 
 def _freshness(text: RegistryText) -> str:
@@ -203,10 +207,7 @@ def export(
     work_dir: Annotated[
         str, typer.Option(metavar="DIR", help="Read the work directory of a stopped master instead of a cluster.")
     ] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 10.0,
+    cluster: Connection = SLOW_CLUSTER,
 ) -> None:
     """Write the whole registry as one JSON file: a backup.
 
@@ -227,7 +228,7 @@ def export(
         backup = _from_directory(Path(work_dir).expanduser().absolute())
         data = encode_backup(backup.records, backup.index, backup.term, backup.exported_us)
     else:
-        text = _ask_for_registry(masters, key_dir, insecure, timeout, stale)
+        text = _ask_for_registry(cluster, stale)
         data, backup = text.data, decode_backup(text.data)
         if stale:
             note(f"warning: {_freshness(text)}: this may lack what was acknowledged since")

@@ -8,8 +8,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...protocol.errors import NotFound
+from ...runtime.connection import Connection
 from ...runtime.progress import activity
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, fail, note, print_rows
 
 if TYPE_CHECKING:
@@ -35,10 +39,7 @@ def reload(
         list[str] | None,
         typer.Argument(metavar="[HOST]...", help="Agents' host names or ids, or masters' HOST:PORT. Without it: all."),
     ] = None,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """Make masters and agents read their configuration files again.
@@ -46,9 +47,8 @@ def reload(
     Prints what was applied and what needs a restart. A process whose file is invalid keeps its settings; then, and if a
     process does not answer, the exit status is 1. SIGHUP reloads one process, which logs the result.
     """
-    from ...runtime.client import blocking
 
-    results = blocking(masters, key_dir, insecure, timeout, lambda client: _reload_all(client, hosts or []))
+    results = cluster.call(lambda client: _reload_all(client, hosts or []))
     rows = [row for result in results for row in result]
     print_rows(rows, COLUMNS, as_json, f"no setting has changed; processes asked: {len(results)}")
     if any(row["result"] == "needs restart" for row in rows):

@@ -10,9 +10,14 @@ import typer
 
 from ...protocol.ids import Role
 from ...protocol.messages.secrets import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
+from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .events import local_time
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .options import (
+    CLUSTER,
+    AsJson,
+    SecureConnection,
+)
 from .output import Column, fail, print_rows
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
@@ -36,36 +41,30 @@ def register(app: typer.Typer) -> None:
     app.add_typer(group, name="secret")
 
 
-def set_secret(
-    name: Name, role: OfRole = "*", masters: Masters = "", key_dir: KeyDir = "", timeout: Timeout = 5.0
-) -> None:
+def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUSTER) -> None:
     """Create or replace a secret. Its value is the standard input, or is asked for on a terminal."""
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
     data = getpass.getpass("Value: ").encode() if sys.stdin.isatty() else sys.stdin.buffer.read(MAX_SECRET_BYTES + 1)
     if not 0 < len(data) <= MAX_SECRET_BYTES:
         fail(f"the value is {'too long' if data else 'empty'}; give 1 to {MAX_SECRET_BYTES} bytes on standard input")
-    order(masters, key_dir, False, timeout, PutSecret(new_id(), Role(role), SecretValue(name, data)))
+    cluster.order(PutSecret(new_id(), Role(role), SecretValue(name, data)))
     print(f"secret {name} of role {role}: set; running tasks keep their old value")
 
 
-def remove(name: Name, role: OfRole = "*", masters: Masters = "", key_dir: KeyDir = "", timeout: Timeout = 5.0) -> None:
+def remove(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUSTER) -> None:
     """Delete a secret. Running tasks keep their copies."""
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
-    order(masters, key_dir, False, timeout, RemoveSecret(new_id(), Role(role), name))
+    cluster.order(RemoveSecret(new_id(), Role(role), name))
     print(f"secret {name} of role {role}: removed")
 
 
 @listing
 def list_secrets(
     as_json: AsJson = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """The names of your roles' secrets, and which cluster key encrypts each. No command shows a value."""
-    from ...runtime.client import query
 
-    print_rows(query(masters, key_dir, insecure, timeout, "secrets", {}), SECRETS, as_json, "there are no secrets")
+    print_rows(cluster.query("secrets"), SECRETS, as_json, "there are no secrets")

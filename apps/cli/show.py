@@ -11,14 +11,20 @@ import typer
 
 from ...protocol.errors import InvalidInput
 from ...protocol.task_state import TaskState, is_terminal
+from ...runtime.connection import Connection
 from ..terminal.listing import Sort, listing, watchable
 from ..terminal.style import Style
 from ..terminal.table import sort_keys
 from ..terminal.view import View
 from .events import agents_named, framework_id_of
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout, choice, seconds
+from .options import (
+    CLUSTER,
+    AsJson,
+    choice,
+    seconds,
+)
 from .output import Row, fail, print_rows
-from .views.status_view import TIMEOUT_S, print_status
+from .views.status_view import print_status
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
 
 AGENT_STATES = ("active", "disconnected", "recovering", "unreachable", "gone")
@@ -31,13 +37,6 @@ def register(app: typer.Typer) -> None:
     """Add this module's commands."""
     for command in (status, agents, frameworks, tasks, offers, roles, why, top):
         app.command()(command)
-
-
-def ask(masters: str, key_dir: str, insecure: bool, timeout: float, what: str, match: dict[str, str]) -> Sequence[Row]:
-    """Fetch all rows of a query, page by page."""
-    from ...runtime.client import query
-
-    return query(masters, key_dir, insecure, timeout, what, match)
 
 
 def _match(**fields: str) -> dict[str, str]:
@@ -54,14 +53,11 @@ def _empty(match: dict[str, str], what: str, otherwise: str) -> str:
 
 @watchable
 def status(
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = TIMEOUT_S,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used."""
-    print_status(masters, key_dir, insecure, timeout, as_json)
+    print_status(cluster, as_json)
 
 
 @listing
@@ -72,15 +68,12 @@ def agents(
             metavar="STATE", help=f"Only in this state: {', '.join(AGENT_STATES)}.", parser=choice(*AGENT_STATES)
         ),
     ] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The agents: where, what they have, what is used."""
     match = _match(state=state)
-    rows = ask(masters, key_dir, insecure, timeout, "agents", match)
+    rows = cluster.query("agents", match)
     start = "no agents; start one with: mesos-actor start --masters HOST:PORT --as agent"
     print_rows(rows, AGENTS, as_json, _empty(match, "agents", start))
 
@@ -95,15 +88,12 @@ def frameworks(
             parser=choice(*FRAMEWORK_STATES),
         ),
     ] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The frameworks: active, away, and the last that ended."""
     match = _match(state=state)
-    rows = ask(masters, key_dir, insecure, timeout, "frameworks", match)
+    rows = cluster.query("frameworks", match)
     if not as_json:
         rows = sorted(rows, key=lambda row: row["state"] == "removed")
     print_rows(
@@ -122,18 +112,15 @@ def tasks(
             metavar="STATE", help="Only tasks in this state, for example RUNNING.", parser=choice(*TASK_STATES)
         ),
     ] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The tasks: live ones, and the last that ended."""
-    framework = framework and framework_id_of((masters, key_dir, insecure, timeout), framework)
+    framework = framework and framework_id_of(cluster, framework)
     match = _match(framework_id=framework, agent_id=agent, hostname=host, state=state)
-    rows = ask(masters, key_dir, insecure, timeout, "tasks", match)
+    rows = cluster.query("tasks", match)
     if not rows:
-        _check_known(masters, key_dir, insecure, timeout, match)
+        _check_known(cluster, match)
     if not as_json:
         rows = sorted(rows, key=_live_then_latest)
     print_rows(rows, TASKS, as_json, _empty(match, "tasks", "no tasks"))
@@ -146,41 +133,35 @@ def _live_then_latest(task: Row) -> tuple[bool, int]:
 @listing
 def offers(
     framework: Annotated[str, typer.Option(help="Only offers to this framework's id or name.")] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The offers that nobody has answered yet."""
-    framework = framework and framework_id_of((masters, key_dir, insecure, timeout), framework)
+    framework = framework and framework_id_of(cluster, framework)
     match = _match(framework_id=framework)
-    rows = ask(masters, key_dir, insecure, timeout, "offers", match)
+    rows = cluster.query("offers", match)
     if not rows:
-        _check_known(masters, key_dir, insecure, timeout, match)
+        _check_known(cluster, match)
     print_rows(rows, OFFERS, as_json, _empty(match, "outstanding offers", "no outstanding offers"))
 
 
-def _check_known(masters: str, key_dir: str, insecure: bool, timeout: float, match: dict[str, str]) -> None:
+def _check_known(cluster: Connection, match: dict[str, str]) -> None:
     """End with an error when a filter names an agent or a framework that does not exist."""
     for noun in ("agent", "framework"):
         wanted = match.get(f"{noun}_id")
-        if wanted and not ask(masters, key_dir, insecure, timeout, f"{noun}s", {f"{noun}_id": wanted}):
+        if wanted and not cluster.query(f"{noun}s", {f"{noun}_id": wanted}):
             fail(f"there is no {noun} {wanted!r}; see: mesos-actor {noun}s")
-    if (host := match.get("hostname")) and not ask(masters, key_dir, insecure, timeout, "agents", {"hostname": host}):
+    if (host := match.get("hostname")) and not cluster.query("agents", {"hostname": host}):
         fail(f"there is no host {host!r}; see: mesos-actor agents")
 
 
 @listing
 def roles(
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The roles: their weights and shares of the cluster."""
-    print_rows(ask(masters, key_dir, insecure, timeout, "roles", {}), ROLES, as_json, "no roles in use")
+    print_rows(cluster.query("roles"), ROLES, as_json, "no roles in use")
 
 
 @watchable
@@ -188,10 +169,7 @@ def why(
     subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host or job name.")],
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
     in_full: Annotated[bool, typer.Option("--all", help="List every host and event, not examples.")] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """Why it is not running: which agents were refused, who holds what is missing, and what would help.
@@ -200,15 +178,15 @@ def why(
 
     Example: mesos-actor why web
     """
-    rows = ask(masters, key_dir, insecure, timeout, "why", _match(task_id=subject, framework_id=framework))
+    rows = cluster.query("why", _match(task_id=subject, framework_id=framework))
     if not rows:
-        rows = ask(masters, key_dir, insecure, timeout, "why", _match(framework_id=subject))
+        rows = cluster.query("why", _match(framework_id=subject))
     if not rows:
-        hosts = agents_named(ask(masters, key_dir, insecure, timeout, "agents", {}), subject)
+        hosts = agents_named(cluster.query("agents"), subject)
         matches = (_match(agent_id=host["agent_id"]) for host in hosts)
-        rows = [row for match in matches for row in ask(masters, key_dir, insecure, timeout, "why", match)]
-    if not rows and (named := framework_id_of((masters, key_dir, insecure, timeout), subject)) != subject:
-        rows = ask(masters, key_dir, insecure, timeout, "why", _match(framework_id=named))
+        rows = [row for match in matches for row in cluster.query("why", match)]
+    if not rows and (named := framework_id_of(cluster, subject)) != subject:
+        rows = cluster.query("why", _match(framework_id=named))
     if not rows:
         fail(f"there is no task, framework or host {subject!r}; see: mesos-actor tasks, frameworks or agents")
     if as_json:
@@ -219,8 +197,8 @@ def why(
     problems: Sequence[Row] = ()
     if field := {"framework": "framework_id", "host": "agent_id"}.get(rows[0]["kind"]):
         with contextlib.suppress(InvalidInput):  # a master of an earlier release has no such query
-            problems = ask(masters, key_dir, insecure, timeout, "problems", {field: rows[0][field]})
-    known = ask(masters, key_dir, insecure, timeout, "frameworks", {}) if field == "agent_id" else rows[:1]
+            problems = cluster.query("problems", {field: rows[0][field]})
+    known = cluster.query("frameworks") if field == "agent_id" else rows[:1]
     names = {row["framework_id"]: row["name"] for row in known if field}
     print_answer(rows, problems, names, in_full)
 
@@ -234,19 +212,15 @@ def top(
     output: Annotated[
         str, typer.Option("--output", "-o", metavar="wide", help="wide: all columns.", parser=choice("wide"))
     ] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """A live view of the running tasks and what they use, busiest first. q or Ctrl-C ends it."""
-    from ...runtime.client import blocking
     from .views.top_view import COLUMNS, show_live, take_sample
 
     sort_keys(COLUMNS, sort)
     view = View(bool(output), sort)
     if once or not sys.stdout.isatty():
-        sample = blocking(masters, key_dir, insecure, timeout, take_sample)
+        sample = cluster.call(take_sample)
         print("\n".join(sample.lines(Style.of(sys.stdout), view)))
     else:
-        blocking(masters, key_dir, insecure, timeout, lambda client: show_live(client, interval, view))
+        cluster.call(lambda client: show_live(client, interval, view))

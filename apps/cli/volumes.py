@@ -15,10 +15,14 @@ from ...protocol.messages.operations import ChangeResources
 from ...protocol.resources import operations
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.text import milli_of, scalar_text
+from ...runtime.connection import Connection
 from ..terminal.cells import amount
 from ..terminal.listing import listing
-from .hosts import Cluster, agents_of
-from .options import AsJson, Insecure, KeyDir, Masters, Timeout
+from .hosts import agents_of
+from .options import (
+    CLUSTER,
+    AsJson,
+)
 from .output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, or an agent's id.")]
@@ -68,15 +72,14 @@ def register(app: typer.Typer) -> None:
     app.add_typer(volume, name="volume")
 
 
-def _query(cluster: Cluster, what: str, host: str = "", **match: str) -> list[Row]:
-    from ...runtime.client import query
+def _query(cluster: Connection, what: str, host: str = "", **match: str) -> list[Row]:
 
     match = {key: value for key, value in match.items() if value}
     places = [{"agent_id": agent["agent_id"]} for agent in agents_of(cluster, host)] if host else [{}]
-    return [row for place in places for row in query(*cluster, what, match | place)]
+    return [row for place in places for row in cluster.query(what, match | place)]
 
 
-def _unused(cluster: Cluster, host: str) -> tuple[Row, Resources]:
+def _unused(cluster: Connection, host: str) -> tuple[Row, Resources]:
     """The one agent that `host` names, and its resources that no task uses."""
     agent, *others = agents_of(cluster, host)
     if others:
@@ -87,11 +90,11 @@ def _unused(cluster: Cluster, host: str) -> tuple[Row, Resources]:
     return agent, Resources.from_json([one for row in rows for one in row["unused"]])
 
 
-def _change(cluster: Cluster, agent: Row, plan: Sequence[operations.ResourceOperation], done: str) -> None:
-    from ...runtime.client import new_id, order
+def _change(cluster: Connection, agent: Row, plan: Sequence[operations.ResourceOperation], done: str) -> None:
+    from ...runtime.client import new_id
 
     if plan:
-        order(*cluster, ChangeResources(new_id(), agent["agent_id"], tuple(plan)))
+        cluster.order(ChangeResources(new_id(), agent["agent_id"], tuple(plan)))
     print(printable(f"{agent['hostname']} ({agent['agent_id']}): {done}"))
 
 
@@ -109,16 +112,13 @@ def reserve(
     resources: Annotated[str, typer.Argument(metavar="RESOURCES", help="Such as 'cpus:2;mem:4GiB'.")],
     role: ForRole,
     label: Labels = None,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Reserve unused resources of a host for a role and the roles below it.
 
     To refine a reservation, name its role: 'cpus(eng):2' --role eng/web.
     """
-    cluster, wanted = (masters, key_dir, insecure, timeout), Resources.parse(resources)
+    wanted = Resources.parse(resources)
     agent, unused = _unused(cluster, host)
     operation = operations.reserve(select(unused, wanted), role, labels=_labels(label))
     _change(cluster, agent, [operation], f"reserved {operation.result.without_details()}")
@@ -129,13 +129,10 @@ def unreserve(
     role: ForRole,
     resources: Annotated[str, typer.Argument(metavar="[RESOURCES]", help="Default: all that is unused.")] = "",
     label: Labels = None,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Undo dynamic reservations of a role that no task or volume uses."""
-    cluster, labels = (masters, key_dir, insecure, timeout), set(_labels(label).items())
+    labels = set(_labels(label).items())
     agent, unused = _unused(cluster, host)
     stacks = ((entry, entry.details.reservations) for entry in unused.reserved(role) if entry.details is not None)
     found = Resources(tuple(one for one, made in stacks if made and not one.volume_id and labels <= {*made[-1].labels}))
@@ -149,28 +146,25 @@ def unreserve(
 def reservations(
     role: OfRole = "",
     host: OnHost = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The static and dynamic reservations of the registered agents."""
-    rows = _query((masters, key_dir, insecure, timeout), "resources", host, role=role, reserved="true")
+    rows = _query(cluster, "resources", host, role=role, reserved="true")
     print_rows(rows, RESERVATIONS, as_json, "no reservations")
 
 
 # -- volumes
 
 
-def _volumes(cluster: Cluster, host: str, **match: str) -> list[Row]:
+def _volumes(cluster: Connection, host: str, **match: str) -> list[Row]:
     rows = _query(cluster, "volumes", host, **match)
     if silent := list({row["agent_id"]: row["hostname"] for row in rows if "resource" not in row}.values()):
         note(f"the volumes of {len(silent)} agents are not shown until they return: {', '.join(silent[:5])}")
     return [row for row in rows if "resource" in row]
 
 
-def _one_volume(cluster: Cluster, name: str, role: str, host: str) -> tuple[Row, Resource]:
+def _one_volume(cluster: Connection, name: str, role: str, host: str) -> tuple[Row, Resource]:
     rows = _volumes(cluster, host, volume_id=name, role=role)
     if len(rows) != 1 or not name:
         fail(f"{len(rows)} volumes have the id {name!r}; see `mesos-actor volume list`, and give --role and --host")
@@ -183,14 +177,11 @@ def _one_volume(cluster: Cluster, name: str, role: str, host: str) -> tuple[Row,
 def list_volumes(
     role: OfRole = "",
     host: OnHost = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The volumes, with the tasks that use them."""
-    print_rows(_volumes((masters, key_dir, insecure, timeout), host, role=role), VOLUMES, as_json, "no volumes")
+    print_rows(_volumes(cluster, host, role=role), VOLUMES, as_json, "no volumes")
 
 
 def create(
@@ -201,13 +192,10 @@ def create(
     path: Annotated[str, typer.Option(metavar="NAME", help="Its name in a sandbox. Default: its id.")] = "",
     disk: Annotated[str, typer.Option(metavar="DIR", help="An additional disk, as the agent declares it.")] = "",
     shared: Annotated[bool, typer.Option("--shared", help="Let several tasks use it at once.")] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Create a volume on the role's reserved disk, or reserve the disk for it."""
-    cluster, size_milli = (masters, key_dir, insecure, timeout), _size_milli(size)
+    size_milli = _size_milli(size)
     agent, unused = _unused(cluster, host)
     plan = plans.creation(unused, role, name, size_milli, path or name, root=disk, shared=shared)
     _change(cluster, agent, plan, f"created {name}, {scalar_text(plan[-1].result.scalar('disk'))} MB")
@@ -218,13 +206,10 @@ def resize(
     size: Size,
     role: OfRole = "",
     host: OnHost = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Grow or shrink a volume that no task uses. For a service's volumes, change its file and apply it."""
-    cluster, size_milli = (masters, key_dir, insecure, timeout), _size_milli(size)
+    size_milli = _size_milli(size)
     row, volume = _one_volume(cluster, name, role, host)
     agent, unused = _unused(cluster, row["agent_id"])
     plan = plans.resizing(unused, volume, size_milli)
@@ -237,13 +222,9 @@ def destroy(
     role: OfRole = "",
     host: OnHost = "",
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")] = False,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Delete a volume that no task uses, with its data. Disk that was reserved for it is unreserved."""
-    cluster = (masters, key_dir, insecure, timeout)
     row, volume = _one_volume(cluster, name, role, host)
     if not yes and not sys.stdin.isatty():
         fail(f"this deletes the data of {name!r} for good; add --yes")

@@ -11,12 +11,18 @@ from typing import Annotated, Any
 import typer
 
 from ...protocol.errors import InvalidInput
+from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ...runtime.standard_streams import say
 from .events import framework_id_of
 from .exec_command import Raw
 from .exit_status import Exit
-from .options import Insecure, KeyDir, Masters, Timeout, seconds, whole
+from .options import (
+    CLUSTER,
+    SLOWEST_CLUSTER,
+    seconds,
+    whole,
+)
 from .output import fail, note
 from .submission.items import ITEMS, command_lines, is_spec
 from .submission.one_command import (
@@ -52,10 +58,7 @@ def run(
     ] = None,
     *,
     given: Given,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 30.0,
+    cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Run a command on the cluster, with its input and output here, and end with its exit status.
 
@@ -81,7 +84,7 @@ def run(
         spec = batch_spec(with_local_files({**batch, "failover_timeout": 0}))
     except InvalidInput as error:
         raise told_of_one(error, batch, "run") from None
-    raise SystemExit(run_attended(spec, masters, key_dir, insecure, timeout))
+    raise SystemExit(run_attended(spec, cluster))
 
 
 @with_task_options
@@ -116,10 +119,7 @@ def submit(
     ] = "",
     local: Annotated[bool, typer.Option("--local", help="Run the scheduler on this host, not in the cluster.")] = False,
     given: Given,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 30.0,
+    cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a batch and return; prints its id. The cluster runs the batch's scheduler.
 
@@ -146,10 +146,8 @@ def submit(
     """
     from ...features.jobs.specs.jobs import batch_spec
     from .submission import batches, spec_files
-    from .submission.jobs import Connection
     from .submission.local_files import with_local_files
 
-    cluster = Connection(masters, key_dir, insecure, timeout)
     by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
     if bool(resume) + bool(again) + (by_options or len(words or []) == 1) != 1:
         raise typer.BadParameter("give one FILE, or a command after --, or --again ID, or --resume ID")
@@ -174,7 +172,7 @@ def submit(
         except InvalidInput as error:
             raise (told_of_one(error, data, "submit") if by_options else error) from None
         for other, _ in spec.others():
-            if not cluster.frameworks(framework_id=other):
+            if not cluster.query("frameworks", {"framework_id": other}):
                 raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
         return batches.start(cluster, data, local or spec.saves_output, predecessor)
 
@@ -196,17 +194,13 @@ def wait(
     for_s: Annotated[
         float, typer.Option("--for", metavar="SECONDS", help="At most so long; 0: for ever.", parser=seconds(0))
     ] = 0.0,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Wait until these batches have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
     when --for is over before.
 
     If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
     """
-    from ...runtime.client import query
     from .submission.away import PATIENCE_S, away_s, away_text
 
     deadline = time.monotonic() + for_s if for_s else None
@@ -216,7 +210,7 @@ def wait(
     with activity("waiting") as shown:
         while waiting:
             for framework_id in list(waiting):
-                rows = query(masters, key_dir, insecure, timeout, "frameworks", {"framework_id": framework_id})
+                rows = cluster.query("frameworks", {"framework_id": framework_id})
                 if not rows:
                     fail(f"there is no framework {framework_id!r}, or it ended too long ago to be remembered")
                 if framework_id == waiting[0]:
@@ -256,10 +250,7 @@ def kill(
         float | None,
         typer.Option(metavar="SECONDS", help="From TERM to KILL; by default the task's own.", parser=seconds(0)),
     ] = None,
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """End one task, whatever its framework wants. The framework is told and may start another.
 
@@ -269,11 +260,11 @@ def kill(
     if for_good:
         if grace is not None:
             raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
-        _cancel(task, framework, masters, key_dir, insecure, timeout)
+        _cancel(task, framework, cluster)
         return
     from ...protocol.ids import FrameworkId, TaskId
     from ...protocol.messages.clients import KillByOperator
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
     message = KillByOperator(
         operation_id=new_id(),
@@ -281,42 +272,38 @@ def kill(
         framework_id=FrameworkId(framework),
         grace_ms=-1 if grace is None else round(grace * 1000),
     )
-    order(masters, key_dir, insecure, timeout, message)
+    cluster.order(message)
     print(f"killing {task}")
 
 
-def _cancel(task: str, framework: str, masters: str, key_dir: str, insecure: bool, timeout: float) -> None:
+def _cancel(task: str, framework: str, cluster: Connection) -> None:
     """Ask the task's batch to cancel the instance permanently."""
-    from ...runtime.client import query
-    from .submission.jobs import Connection, instruct
+    from .submission.jobs import instruct
 
     if not framework:
-        rows = query(masters, key_dir, insecure, timeout, "tasks", {"task_id": task})
+        rows = cluster.query("tasks", {"task_id": task})
         frameworks = sorted({row["framework_id"] for row in rows})
         if len(frameworks) != 1:
             found = f"frameworks {', '.join(frameworks)} have" if frameworks else "no framework has started"
             fail(f"{found} a task {task!r}; name the one that is meant with --framework")
         (framework,) = frameworks
-    shown = instruct(Connection(masters, key_dir, insecure, timeout), framework, {"do": "cancel", "task": task})
+    shown = instruct(cluster, framework, {"do": "cancel", "task": task})
     told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
     print(f"{shown['instance']} {told.get(shown['state'], 'has ended already')}")
 
 
 def teardown(
     framework: Annotated[str, typer.Argument(help="The framework's id, or its name if no other has it.")],
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """End a framework: its tasks are killed and it may not come back."""
     from ...protocol.ids import FrameworkId
     from ...protocol.messages.scheduler import Teardown
-    from ...runtime.client import new_id, order
+    from ...runtime.client import new_id
 
-    framework = framework_id_of((masters, key_dir, insecure, timeout), framework)
+    framework = framework_id_of(cluster, framework)
     message = Teardown(framework_id=FrameworkId(framework), operation_id=new_id(), outcome="failed: torn down")
-    order(masters, key_dir, insecure, timeout, message)
+    cluster.order(message)
     print(f"{framework} is torn down")
 
 
@@ -330,10 +317,7 @@ def logs(
     ] = 0,
     raw: Raw = False,
     framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
-    masters: Masters = "",
-    key_dir: KeyDir = "",
-    insecure: Insecure = False,
-    timeout: Timeout = 5.0,
+    cluster: Connection = CLUSTER,
 ) -> None:
     """Print what a task wrote, straight from its agent; also after it ended, as long as the master remembers it."""
     from ...runtime.sandbox_client import SandboxClient, check_path
@@ -347,4 +331,4 @@ def logs(
             other = "error; for standard output, leave out" if stderr else "output; for standard error, add"
             note(f"mesos-actor: {box.task_id} has written nothing to standard {other} --stderr")
 
-    in_sandbox((masters, key_dir, insecure, timeout), task, framework, show, or_newest=True)
+    in_sandbox(cluster, task, framework, show, or_newest=True)

@@ -54,7 +54,7 @@ def _with_options(command: Callable[..., None], **options: tuple[type, Any]) -> 
     # Typer reads a command's options from its signature and annotations.
     signature = inspect.signature(command, eval_str=True)
     parameters = list(signature.parameters.values())
-    at = next((at for at, one in enumerate(parameters) if one.name == "masters"), len(parameters))
+    at = next((at for at, one in enumerate(parameters) if one.name == "cluster"), len(parameters))
     parameters[at:at] = (
         inspect.Parameter(
             name, inspect.Parameter.POSITIONAL_OR_KEYWORD, default=kind(), annotation=Annotated[kind, how]

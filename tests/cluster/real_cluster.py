@@ -19,6 +19,7 @@ from mesos_actor.isolation.selection import possible_here
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.runtime import client
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, LocalProcess, read_process
 
 LIMIT_S = 600.0 if os.environ.get("MESOS_ACTOR_IN_VM") == "1" else 30.0
@@ -196,7 +197,7 @@ class Cluster(ClusterProcesses):
 
     def rows(self, what: str, **match: str) -> list[dict[str, Any]]:
         """What `mesos-actor WHAT --json` prints, asked from this process: for what is asked again and again."""
-        return client.query(self.masters, str(self.key_dir), False, LIMIT_S, what, match)
+        return Connection(self.masters, str(self.key_dir), timeout_s=LIMIT_S).query(what, match)
 
     def task(self, task_id: str) -> dict[str, Any]:
         """The row of a task; empty when the master does not know it."""
@@ -213,7 +214,7 @@ class Cluster(ClusterProcesses):
         if self.framework(framework_id).get("state") != "active":
             return {}
         message = Instruct(client.new_id(), FrameworkId(framework_id), b'{"do": "show"}')
-        answer = client.order(self.masters, str(self.key_dir), False, LIMIT_S, message)
+        answer = Connection(self.masters, str(self.key_dir), timeout_s=LIMIT_S).order(message)
         found: dict[str, Any] = json.loads(answer.data)
         return found
 

@@ -14,8 +14,9 @@ from mesos_actor.protocol.messages.raft import MemberDescription
 from mesos_actor.protocol.messages.registry import WeightRecord
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.runtime import client
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import free_ports
-from mesos_actor.runtime.registry_client import Standing, describe_masters, leader_of, registry_text
+from mesos_actor.runtime.registry_client import Standing, describe, leader_of, read_registry
 from tests.cluster.real_cluster import LIMIT_S, Cluster, Process, until
 
 ASK_S = 5.0
@@ -79,7 +80,7 @@ class Masters(Cluster):
     def description(self, n: int) -> MemberDescription | None:
         """What master `n` says of itself, asked alone; None when it does not answer."""
         with contextlib.suppress(Unavailable):
-            for standing in describe_masters(self.names[n - 1], str(self.key_dir), False, 0.5):
+            for standing in Connection(self.names[n - 1], self.key_dir, timeout_s=0.5).call(describe):
                 if standing.name == self.names[n - 1]:
                     return standing.description
         return None
@@ -129,12 +130,12 @@ class Masters(Cluster):
 
     def set_weight(self, role: str, milli: int) -> None:
         message = SetRoleWeight(client.new_id(), Role(role), milli)
-        client.order(self.masters, str(self.key_dir), False, LIMIT_S, message)
+        Connection(self.masters, str(self.key_dir), timeout_s=LIMIT_S).order(message)
 
     def weights(self, of: int = 0) -> dict[str, int]:
         """All weights as the leader has them; with `of`, as that master has applied them."""
         asked = self.names[of - 1] if of else self.masters
-        text = registry_text(asked, str(self.key_dir), False, LIMIT_S, stale=bool(of))
+        text = Connection(asked, self.key_dir, timeout_s=LIMIT_S).call(lambda opened: read_registry(opened, bool(of)))
         return {str(r.role): r.weight_milli for r in decode_backup(text.data).records if isinstance(r, WeightRecord)}
 
     def active_agents(self) -> list[str]:

@@ -13,6 +13,7 @@ import mesos_actor
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
 from mesos_actor.runtime import client
+from mesos_actor.runtime.connection import Connection
 from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, until
 
 
@@ -35,7 +36,7 @@ def test_frameworks_executors_and_secrets_outlive_a_rotation(own: Cluster, tmp_p
         shutil.copytree(own.key_dir, tmp_path / "agent-keys", dirs_exist_ok=True)
 
     secret = PutSecret(client.new_id(), Role("*"), SecretValue("db", b"swordfish"))
-    client.order(own.masters, str(own.key_dir), False, LIMIT_S, secret)
+    Connection(own.masters, str(own.key_dir), timeout_s=LIMIT_S).order(secret)
     waiting = own.spawn("run", "--cpus", "0.1", "--shell", "--", f"{gate(tmp_path / 'go')}; echo done")
     with mesos_actor.ClusterExecutor(masters=own.masters, key_dir=own.key_dir, max_workers=1, lane=False) as pool:
         worker = pool.submit(os.getpid).result(LIMIT_S)

@@ -19,7 +19,8 @@ import mesos_actor
 from mesos_actor.features.gateway.shell.credentials import create_secret
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
-from mesos_actor.runtime.client import new_id, order
+from mesos_actor.runtime.client import new_id
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.transport.security import create_client_key, user_key
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 from tests.features.gateway.shell.test_tls import make_certificate
@@ -144,7 +145,7 @@ def check_keys_without_a_table(cluster: Cluster) -> None:
     shutil.copy(cluster.key_dir / "cluster.pub", nina)
     for name in ("client.key", "cluster.pub"):
         secret = PutSecret(new_id(), Role("*"), SecretValue(name, (nina / name).read_bytes()))
-        order(cluster.masters, str(nina), False, LIMIT_S, secret)
+        Connection(cluster.masters, str(nina), timeout_s=LIMIT_S).order(secret)
 
     def nested() -> tuple[bool, int]:
         with mesos_actor.ClusterExecutor() as inner:

@@ -12,10 +12,10 @@ from ....features.jobs.specs.jobs import batch_spec
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
+from ....runtime.connection import Connection
 from . import jobs
 from .batches import AGAIN_LABEL
 from .detached import disk_errors, kept_by, locked, read_wanted, submitted
-from .jobs import Connection
 
 SUCCESSOR_FILE = "successor"
 NOTHING_LEFT = "every instance has finished, or was ended for good; to run it anew, submit it"
@@ -27,7 +27,7 @@ def run_again(
     """Submit the rest of a batch through `start(spec, predecessor)` (see `unfinished`) and return the new id. If the
     batch was already resubmitted, use its latest run, so that repeating the command runs nothing twice."""
     while True:
-        known = {row["framework_id"]: row for row in cluster.frameworks()}
+        known = {row["framework_id"]: row for row in cluster.query("frameworks")}
         newest = newest_run(known, framework_id)
         if "job" in known.get(newest, {}):
             return start(unfinished(cluster, known, newest, changes), newest)

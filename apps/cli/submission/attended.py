@@ -18,6 +18,7 @@ from ....protocol.ids import FrameworkId, TaskId
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.task_state import Reason, is_terminal
 from ....protocol.validation.task_queue import is_queue_drop
+from ....runtime.connection import Connection
 from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
 from ....runtime.session import run
@@ -146,8 +147,9 @@ class AttendedBatch(FedBatch):
         note(f"mesos-actor: {done} of {instances} done, {running} running")
 
 
-def run_attended(spec: BatchSpec, masters: str, key_dir: str, insecure: bool, timeout_s: float) -> int:
+def run_attended(spec: BatchSpec, cluster: Connection) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
+    timeout_s = cluster.timeout_s
     instances = sum(len(group.chosen()) for group in spec.task)
     output = TaskOutput(several=instances > 1)
 
@@ -179,7 +181,7 @@ def run_attended(spec: BatchSpec, masters: str, key_dir: str, insecure: bool, ti
     started = time.monotonic()
     try:
         # Warnings about links and late replies are for operators; this user gets notes instead.
-        run(batch, masters=masters or None, key_dir=key_dir or None, insecure=insecure, log=Log(level="error"))
+        run(batch, cluster.masters, key_dir=cluster.key_dir, insecure=cluster.insecure, log=Log(level="error"))
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)

@@ -7,8 +7,8 @@ from typing import Any
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import batch_spec
 from ....protocol.errors import InvalidInput, NotFound
+from ....runtime.connection import Connection
 from . import detached, jobs
-from .jobs import Connection
 
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
@@ -19,7 +19,7 @@ def start(cluster: Connection, data: Any, is_local: bool, predecessor: str = "")
     for each. Raises InvalidInput, Unavailable, StorageError."""
     labels = {AGAIN_LABEL: predecessor} if predecessor else {}
     if is_local:
-        return detached.start(data, labels, *cluster)
+        return detached.start(data, labels, str(cluster.masters or ""), str(cluster.key_dir or ""), *cluster[2:])
     return jobs.submit(cluster, Submission("batch", data, labels), f"again-{predecessor}" if predecessor else "")
 
 
@@ -30,7 +30,9 @@ def resume(cluster: Connection, framework_id: str, is_local: bool) -> str:
         directory = detached.submitted(framework_id, "--resume")
     except NotFound as error:
         raise NotFound(f"{error} with a local scheduler; the cluster restarts its own schedulers itself") from None
-    with detached.stopped(directory, framework_id, *cluster) as wanted:
+    with detached.stopped(
+        directory, framework_id, str(cluster.masters or ""), str(cluster.key_dir or ""), *cluster[2:]
+    ) as wanted:
         if wanted["kind"] == "batch" and (is_local or batch_spec(wanted["spec"]).saves_output):
             return detached.restart(directory, wanted, cluster.timeout_s)
         if is_local:

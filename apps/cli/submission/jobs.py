@@ -7,7 +7,7 @@ import contextlib
 import json
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -17,6 +17,7 @@ from ....protocol.messages.clients import Instruct
 from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
 from ....runtime import client
 from ....runtime.client import Row
+from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ..foreign_output import enforced_table
 from ..output import note
@@ -33,28 +34,17 @@ ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
 
-class Connection(NamedTuple):
-    """The options with which a command reaches the cluster."""
+def named(cluster: Connection, name: str) -> list[Row]:
+    """Return the frameworks that have not ended and have this `NAME.ROLE`, or else this name; all for ""."""
+    from ....protocol.access import qualified_name
 
-    masters: str
-    key_dir: str
-    insecure: bool
-    timeout_s: float
+    def live(wanted: str) -> list[Row]:
+        rows = cluster.query("frameworks", {"name": wanted} if wanted else {})
+        return [row for row in rows if row["state"] != "removed"]
 
-    def frameworks(self, **match: str) -> list[Row]:
-        """Return the rows of the frameworks whose fields equal `match`. Raises Unavailable."""
-        return client.query(*self, "frameworks", match)
-
-    def named(self, name: str) -> list[Row]:
-        """Return the frameworks that have not ended and have this `NAME.ROLE`, or else this name; all for ""."""
-        from ....protocol.access import qualified_name
-
-        def live(wanted: str) -> list[Row]:
-            return [row for row in self.frameworks(**({"name": wanted} if wanted else {})) if row["state"] != "removed"]
-
-        short = name.rpartition(".")[0]
-        rows = [row for row in live(short) if qualified_name(short, row["roles"]) == name] if short else []
-        return rows or live(name)
+    short = name.rpartition(".")[0]
+    rows = [row for row in live(short) if qualified_name(short, row["roles"]) == name] if short else []
+    return rows or live(name)
 
 
 def ambiguity(kind: str, name: str, found: Sequence[Mapping[str, Any]]) -> str:
@@ -82,7 +72,7 @@ def submit(
 
     scheduler = make_scheduler(CronSchedule, submission)
     message = submission.message(operation_id or client.new_id(), scheduler, framework_id, kept)
-    job, exists = client.blocking(*cluster, lambda opened: _submit(opened, message))
+    job, exists = cluster.call(lambda opened: _submit(opened, message))
     if exists and submission.kind != "batch":
         instruct(cluster, job, {"do": "apply", "spec": submission.spec})
     return job
@@ -128,9 +118,9 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
     with activity(f"waiting for the scheduler of {framework_id}"):
         while True:
             try:
-                return _answer(framework_id, client.order(*cluster, message).data)
+                return _answer(framework_id, cluster.order(message).data)
             except Unavailable as error:
-                _check_may_retry(error, cluster.frameworks(framework_id=framework_id), deadline_s)
+                _check_may_retry(error, cluster.query("frameworks", {"framework_id": framework_id}), deadline_s)
                 time.sleep(RETRY_INTERVAL_S)
 
 
@@ -168,7 +158,7 @@ def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> li
         return await asyncio.gather(*asked)
 
     with activity("waiting for the schedulers"):
-        return client.blocking(*cluster, ask_all) if frameworks else []
+        return cluster.call(ask_all) if frameworks else []
 
 
 async def _describe(opened: client.Client, framework: Mapping[str, Any], deadline_s: float) -> Row:
@@ -200,4 +190,4 @@ def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, 
             log.replay(page.chunks)
         return log
 
-    return read_state(client.blocking(*cluster, replay).state)
+    return read_state(cluster.call(replay).state)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 
+from ....runtime.connection import Connection
 from ...terminal.cells import printable, usage
 from ...terminal.style import Style
 from ...terminal.table import Row
@@ -16,28 +17,26 @@ from .problems import problem_lines
 from .tables import scalars
 
 BAR_LENGTH = 20
-TIMEOUT_S = 5.0
 MAX_MISSING = 5
 """Maximum disconnected schedulers that `status` lists."""
 
 
-def quick_options(words: Sequence[str], environ: Mapping[str, str]) -> tuple[str, str] | None:
-    """Return --masters and --key-dir if the words after `status` and the environment set nothing else. Such a command
-    needs no parser, whose import takes a fifth of its time."""
+def quick_options(words: Sequence[str], environ: Mapping[str, str]) -> Connection | None:
+    """Return the connection if the words after `status` and the environment set only --masters and --key-dir. Such a
+    command needs no parser, whose import takes a fifth of its time."""
     options = dict(zip(words[::2], words[1::2], strict=False))
     variables = {name for name in environ if "MESOS_ACTOR_" in name} - {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR"}
     if len(words) % 2 or variables or set(words[::2]) - {"--masters", "--key-dir"}:
         return None
-    return options.get("--masters", ""), options.get("--key-dir", "")
+    return Connection(options.get("--masters", ""), options.get("--key-dir", ""))
 
 
-def print_status(masters: str, key_dir: str, insecure: bool, timeout_s: float, as_json: bool) -> None:
+def print_status(cluster: Connection, as_json: bool) -> None:
     """Ask the leader and print its answer. Raises MesosActorError."""
-    from ....runtime.client import query
 
-    (row,) = query(masters, key_dir, insecure, timeout_s, "status", {})
+    (row,) = cluster.query("status")
     if row["frameworks"]["disconnected"]:
-        gone = query(masters, key_dir, insecure, timeout_s, "frameworks", {"state": "disconnected"})
+        gone = cluster.query("frameworks", {"state": "disconnected"})
         row = {**row, **{name: [*row[name], *_missing(gone)] for name in ("warnings", "other_warnings") if name in row}}
     if as_json:
         print_object(row, True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Coroutine
@@ -16,6 +15,7 @@ from ....protocol.messages.clients import KillByOperator
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.task_state import TaskState
 from ....runtime.client import Client, new_id
+from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
 from ....runtime.exec_requests import send_signal
 from ..results import JobState
@@ -52,7 +52,8 @@ class DetachedJobs:
         if not framework_id:
             raise InvalidInput("framework_id: is empty; give the result of Commands.framework_id")
         self.framework_id = FrameworkId(framework_id)
-        self._masters, self._keys = credentials(masters, key_dir, insecure)
+        addresses, _ = credentials(masters, key_dir, insecure)  # raise errors here, not in a thread
+        self._cluster = Connection(addresses, key_dir, insecure, TIMEOUT_S)
 
     def states(self) -> Future[dict[str, JobState]]:
         """The state of each task that the master knows, by task id. It forgets old ended tasks, and a new leader knows
@@ -88,13 +89,9 @@ class DetachedJobs:
     def _call(self, ask: Callable[[Client], Coroutine[Any, Any, T]]) -> Future[T]:
         future: Future[T] = promise()
 
-        async def connected() -> T:
-            async with Client(self._masters, self._keys, TIMEOUT_S) as client:
-                return await ask(client)
-
         def work() -> None:
             try:
-                result = asyncio.run(connected())
+                result = self._cluster.call(ask)
             except Exception as error:  # noqa: BLE001 - raised by the future
                 future.set_exception(error)
             else:

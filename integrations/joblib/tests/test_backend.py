@@ -23,7 +23,7 @@ from sklearn.model_selection import GridSearchCV
 from threadpoolctl import threadpool_info
 
 from mesos_actor import Resources, WorkerLost
-from mesos_actor.runtime.client import query
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import read_process
 from mesos_actor.testing import LocalCluster
 from mesos_actor_joblib import NAME, release_workers
@@ -174,13 +174,15 @@ def test_released_workers_leave_the_cluster() -> None:
     (kept,) = frameworks()
     release_workers()
 
-    assert [row["state"] for row in query("", "", False, 30, "frameworks", {"framework_id": kept})] == ["removed"]
+    assert [row["state"] for row in Connection(timeout_s=30).query("frameworks", {"framework_id": kept})] == ["removed"]
 
 
 def test_options_of_parallel_reach_the_cluster_and_unknown_ones_are_refused() -> None:
     (framework,) = frameworks(backend=NAME, name="tuning")
 
-    assert [row["name"] for row in query("", "", False, 30, "frameworks", {"framework_id": framework})] == ["tuning"]
+    assert [row["name"] for row in Connection(timeout_s=30).query("frameworks", {"framework_id": framework})] == [
+        "tuning"
+    ]
     with pytest.raises(TypeError, match="max_workers: the backend has no such option"):
         frameworks(max_workers=3)
 

@@ -9,12 +9,12 @@ import pytest
 
 from mesos_actor.apps.cli.submission import again
 from mesos_actor.apps.cli.submission.batches import AGAIN_LABEL
-from mesos_actor.apps.cli.submission.jobs import Connection
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.runtime.connection import Connection
 from tests.features.jobs.batch.test_state import offer, status
 
 CLUSTER = Connection("", "", False, 1.0)
@@ -76,7 +76,7 @@ def test_a_batch_that_still_runs_is_not_run_beside_itself(ended: dict[str, Any])
 def test_the_same_line_twice_runs_nothing_twice(state: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of a batch that was run again before, only what is left of the newest one runs."""
     monkeypatch.setattr(again, "unfinished", lambda cluster, known, name, changes: {"rest of": name})
-    monkeypatch.setattr(Connection, "frameworks", lambda _: [])
+    monkeypatch.setattr(Connection, "query", lambda *_: [])
     ids = iter("bc")
     started: list[dict[str, Any]] = []
 

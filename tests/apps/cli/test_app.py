@@ -18,13 +18,14 @@ def commands_of(module: str) -> list[str]:
         return list(MODULES[module])
     app = typer.Typer(add_completion=False)
     operate.register(app)
-    return names(app)
+    commands = (str(one.name or getattr(one.callback, "__name__", "")) for one in app.registered_commands)
+    return [*commands, *(str(group.name) for group in app.registered_groups)]
 
 
 @pytest.mark.parametrize("module", MODULES)
 def test_each_module_has_the_commands_that_lead_to_it(module: str) -> None:
     for command in commands_of(module):
-        assert sorted(names(application(command))) == sorted(commands_of(module))
+        assert names(application(command)) == [command]
 
 
 def test_a_word_that_is_no_command_gets_all_of_them() -> None:

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.cli.submission import batches, detached
-from mesos_actor.apps.cli.submission.jobs import Connection
 from mesos_actor.protocol.errors import InvalidInput, StorageError, Unavailable
+from mesos_actor.runtime.connection import Connection
 
 WANTED = {"kind": "batch", "spec": {}, "masters": "a:1", "key_dir": "", "insecure": False}
 

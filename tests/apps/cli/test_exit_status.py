@@ -68,12 +68,16 @@ def commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
     """The commands that ask masters, except `dns`: a server stays up while the cluster is away."""
     for name, inner in getattr(command, "commands", {}).items():
         yield from commands(inner, (*path, name))
-    if path not in ((), ("dns",)) and any(parameter.name == "timeout" for parameter in command.params):
+    if path not in ((), ("dns",)) and any(parameter.name == "timeout_s" for parameter in command.params):
         yield " ".join(path)
 
 
+ASKING = list(commands(typer.main.get_command(application())))
+assert ARGUMENTS.keys() <= {*ASKING}
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("command", list(commands(typer.main.get_command(application()))))
+@pytest.mark.parametrize("command", ASKING)
 def test_a_cluster_that_is_away_is_told_apart_from_a_failure(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -89,7 +93,7 @@ def test_a_cluster_that_is_away_is_told_apart_from_a_failure(
             (tmp_path / "file.json").write_text(FILES[word])
             word = str(tmp_path / "file.json")
         arguments.append(word)
-    where = ("--masters", "127.0.0.1:1", "--timeout", "0.2", "--key-dir", str(tmp_path / "keys"))
+    where = ("--masters", "127.0.0.1:1", "--timeout", "0.1", "--key-dir", str(tmp_path / "keys"))
 
     with pytest.raises(SystemExit) as ended:
         run([*command.split(), *where, *arguments])

@@ -51,6 +51,7 @@ from mesos_actor.raft import offline
 from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
 from mesos_actor.runtime import registry_client
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
 
 NAMES = ("h1:5050", "h2:5050", "h3:5050")
 BRIEFLY = ("--timeout", "0.2")
@@ -181,12 +182,10 @@ class FakeClient(Client):
 def replicas(monkeypatch: pytest.MonkeyPatch) -> Replicas:
     world = Replicas()
 
-    def blocking(
-        masters: str, key_dir: str, insecure: bool, timeout_s: float, ask: Callable[[Client], Coroutine[Any, Any, Any]]
-    ) -> Any:
-        return asyncio.run(ask(FakeClient(world, masters, timeout_s)))
+    def call(cluster: Connection, ask: Callable[[Client], Coroutine[Any, Any, Any]]) -> Any:
+        return asyncio.run(ask(FakeClient(world, str(cluster.masters), cluster.timeout_s)))
 
-    monkeypatch.setattr(registry_client, "blocking", blocking)
+    monkeypatch.setattr(Connection, "call", call)
     return world
 
 

@@ -18,7 +18,7 @@ from mesos_actor.apps.cli.submission import jobs
 from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
-from mesos_actor.runtime import client
+from mesos_actor.runtime.connection import Connection
 
 
 def row(**given: Any) -> dict[str, Any]:
@@ -40,7 +40,7 @@ def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float 
         async def query(self, what: str, match: object = None) -> list[dict[str, Any]]:
             return [{"enforced": is_enforced} if what == "access" else row(job={"complete": True, "problem": ""})]
 
-    monkeypatch.setattr(client, "blocking", lambda *given: asyncio.run(given[-1](Cluster())))
+    monkeypatch.setattr(Connection, "call", lambda *given: asyncio.run(given[-1](Cluster())))
 
 
 def test_services_show_how_often_their_copies_have_failed(capsys: pytest.CaptureFixture[str]) -> None:
@@ -109,8 +109,8 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
         return list(there)
 
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr(client, "query", query)
-    monkeypatch.setattr(client, "order", order)
+    monkeypatch.setattr(Connection, "query", query)
+    monkeypatch.setattr(Connection, "order", order)
     monkeypatch.setattr(jobs, "submit", lambda *_: "c-0001")
     (tmp_path / "web.toml").write_text('name = "web"\nshell = "true"\n')
     with pytest.raises(SystemExit) as ended:
@@ -123,7 +123,7 @@ def test_a_service_whose_last_copies_end_is_shown_to_be_removed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     shown = json.dumps(updating(behind=0) | {"removing": True}).encode()
-    monkeypatch.setattr(client, "query", lambda *_: [row(labels={"mesos-actor/kind": "service"}, roles=["*"])])
+    monkeypatch.setattr(Connection, "query", lambda *_: [row(labels={"mesos-actor/kind": "service"}, roles=["*"])])
     use_schedulers(monkeypatch, shown)
 
     with pytest.raises(SystemExit):
@@ -136,7 +136,7 @@ def test_a_service_whose_last_copies_end_is_shown_to_be_removed(
 def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], answer: bytes
 ) -> None:
-    monkeypatch.setattr(client, "query", lambda *_: [row(labels={"mesos-actor/kind": "service"}, roles=["*"])])
+    monkeypatch.setattr(Connection, "query", lambda *_: [row(labels={"mesos-actor/kind": "service"}, roles=["*"])])
     use_schedulers(monkeypatch, answer)
 
     with pytest.raises(SystemExit) as ended:
@@ -150,7 +150,7 @@ def test_the_note_on_a_frozen_scheduler_does_not_blame_the_masters(monkeypatch: 
     use_schedulers(monkeypatch, b"{}")
     monkeypatch.setattr(jobs, "START_TIMEOUT_S", 0)
 
-    (found,) = jobs.describe(jobs.Connection("", "", True, 1), [row(framework_id="frozen")])
+    (found,) = jobs.describe(Connection("", "", True, 1), [row(framework_id="frozen")])
     assert found["away"].startswith("web: the scheduler did not answer")
 
 
@@ -159,7 +159,7 @@ def test_slow_schedulers_are_all_listed_and_are_waited_for_together(monkeypatch:
     found = [row(principal=f"key{number % 20}") for number in range(40)]
 
     began_s = time.monotonic()
-    assert jobs.describe(jobs.Connection("", "", True, timeout_s=0.3), found) == [{}] * 40
+    assert jobs.describe(Connection("", "", True, timeout_s=0.3), found) == [{}] * 40
     assert time.monotonic() - began_s < 6  # one after another: 12 s
 
 
@@ -174,7 +174,7 @@ def test_a_restarting_scheduler_is_waited_for_longer_unless_teams_share_the_list
     monkeypatch.setattr(jobs, "RETRY_INTERVAL_S", 0.01)
 
     began_s = time.monotonic()
-    rows = jobs.describe(jobs.Connection("", "", True, 1e-9), [row(principal=other, framework_id="away"), row()])
+    rows = jobs.describe(Connection("", "", True, 1e-9), [row(principal=other, framework_id="away"), row()])
     assert ["away" in one for one in rows] == [True, False]
     assert (0.1 if waits else 0) < time.monotonic() - began_s < 20
 
@@ -195,7 +195,7 @@ def test_access_warns_of_a_role_that_teams_share_and_that_counts_for_none(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], roles: str, warnings: int
 ) -> None:
     table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads", "pool/a", "*"]}]}
-    monkeypatch.setattr(client, "query", lambda *given: [table] if "access" in given else [])
+    monkeypatch.setattr(Connection, "query", lambda *given: [table] if "access" in given else [])
 
     access.set_rule("bob", roles=roles, dry_run=True)
 
@@ -207,7 +207,7 @@ def test_access_warns_of_principals_without_a_segment(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], segment: str | None, named: str
 ) -> None:
     table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads"], "network": "bridge"}]}
-    monkeypatch.setattr(client, "query", lambda *given: [table] if "access" in given else [])
+    monkeypatch.setattr(Connection, "query", lambda *given: [table] if "access" in given else [])
 
     access.set_rule("bob", roles="lab", network="bridge", segment=segment, dry_run=True)
 
@@ -222,7 +222,7 @@ def test_access_warns_of_teams_without_a_unix_user_of_their_own(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], roles: str, users: str, named: str
 ) -> None:
     table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads"], "users": ["ads"]}]}
-    monkeypatch.setattr(client, "query", lambda *given: [table] if "access" in given else [])
+    monkeypatch.setattr(Connection, "query", lambda *given: [table] if "access" in given else [])
 
     access.set_rule("bob", roles=roles, users=users, dry_run=True)
 

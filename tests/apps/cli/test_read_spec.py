@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.cli.submission import batches, spec_files
-from mesos_actor.apps.cli.submission.jobs import Connection
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.connection import Connection
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from mesos_actor.apps.cli import app
 from mesos_actor.apps.cli.views.status_view import quick_options
 from mesos_actor.apps.terminal.help_page import SECTIONS
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
+from mesos_actor.runtime.connection import Connection
 
 COMMANDS = (
     *("start", "init", "run", "submit", "wait", "kill", "teardown", "logs", "status", "agents", "frameworks"),
@@ -387,7 +388,7 @@ def test_what_is_piped_into_head_is_no_failure() -> None:
 def test_status_skips_the_parser_only_where_that_changes_nothing(
     words: str, variable: str, options: tuple[str, str] | None
 ) -> None:
-    assert quick_options(words.split(), {variable: "1"}) == options
+    assert quick_options(words.split(), {variable: "1"}) == (options and Connection(*options))
 
 
 def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]

@@ -8,9 +8,8 @@ from typing import Any
 
 from mesos_actor import Resources
 from mesos_actor.features.calls.shell.executor import WORKER_MEM_MB
-from mesos_actor.runtime.client import Row, query
-from mesos_actor.runtime.config_values import name_of
-from mesos_actor.runtime.credentials import credentials
+from mesos_actor.runtime.client import Row
+from mesos_actor.runtime.connection import Connection
 
 QUERY_TIMEOUT_S = 30.0
 
@@ -20,10 +19,9 @@ def cluster_capacity(options: Mapping[str, Any]) -> int:
 
     Raises Unavailable if no master answers.
     """
-    addresses, _ = credentials(options["masters"], options["key_dir"], options["insecure"])
-    where = (",".join(map(name_of, addresses)), str(options["key_dir"] or ""), options["insecure"])
+    cluster = Connection(options["masters"], options["key_dir"], options["insecure"], QUERY_TIMEOUT_S)
     with ThreadPoolExecutor(1) as thread:  # the caller may have a running event loop, as in Jupyter
-        agents = thread.submit(query, *where, QUERY_TIMEOUT_S, "agents", {}).result()
+        agents = thread.submit(cluster.query, "agents").result()
     share = Resources.of(cpus=options["cpus"], mem=round(options["mem_mb"] + WORKER_MEM_MB / options["slots"], 3))
     return capacity(agents, share, options["role"])
 

@@ -1,0 +1,53 @@
+"""`Connection`: how a program reaches a cluster, with blocking requests for scripts and the command line.
+
+Importing this module is cheap: the client is loaded at the first request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from ..protocol.messages.clients import Order
+    from ..protocol.messages.scheduler import OperationResult
+    from .client import Client, Row
+
+T = TypeVar("T")
+
+
+class Connection(NamedTuple):
+    """Where the masters are, which keys to use, and how long to wait for a leader. Empty fields mean the defaults of
+    `credentials`. Each method raises ConfigError or SecurityError if the addresses or the keys are unusable."""
+
+    masters: str | Sequence[str] | None = None
+    key_dir: str | Path | None = None
+    insecure: bool = False
+    timeout_s: float = 5.0
+
+    def client(self) -> Client:
+        """Return a new client, for use in `async with`."""
+        from .client import Client
+        from .credentials import credentials
+
+        return Client(*credentials(self.masters, self.key_dir, self.insecure), self.timeout_s)
+
+    def call(self, ask: Callable[[Client], Awaitable[T]]) -> T:
+        """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""
+        import asyncio
+
+        async def connected() -> T:
+            async with self.client() as client:
+                return await ask(client)
+
+        return asyncio.run(connected())
+
+    def query(self, what: str, match: dict[str, str] | None = None) -> list[Row]:
+        """Return all rows of a query; see `Client.query`."""
+        return self.call(lambda client: client.query(what, match))
+
+    def order(self, message: Order) -> OperationResult:
+        """Run an operation and return its result; see `Client.order`."""
+        return self.call(lambda client: client.order(message))

@@ -104,7 +104,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     0: events and audit lines are not written, and are lost with the leader."""
     election_timeout_ms: int = 0
     """How long the leader may be silent before the masters elect another, from 500 ms to 10 s. A killed leader is
-    replaced at once. Give all masters the same. 0: 500 ms, or 3 s among several teams."""
+    replaced at once. Give all masters the same. 0: 500 ms."""
     max_registry_version: int = 0
     """Keeps the registry readable for a release with this registry version, by refusing newer features. 0: no limit."""
 

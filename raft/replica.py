@@ -152,9 +152,7 @@ class Replica:
     @property
     def grace_s(self) -> float:
         """How much longer than `election_min_ms` a leader may be silent while its links are open."""
-        timing = self._timing
-        default_ms = timing.teams_election_ms if self.machine.state.access.team_count > 1 else 0
-        return max(0, (self.election_timeout_ms or default_ms) - timing.election_min_ms) / 1_000
+        return max(0, self.election_timeout_ms - self._timing.election_min_ms) / 1_000
 
     def next_wake_s(self) -> float:
         """When `tick` must be called at the latest; infinity for a group of one that has its leader."""

@@ -38,8 +38,8 @@ class OneLeaderATerm(ClusterInvariant):
 
 
 class LeadersGetTheirTime(ClusterInvariant):
-    """A follower starts an election only after its leader has been silent for the election timeout, which is longer
-    among several teams; unless it has lost a link, or was asked to take over."""
+    """A follower starts an election only after its leader has been silent for the election timeout, unless it has
+    lost a link, or was asked to take over."""
 
     name = "leaders-get-their-time"
     looks_at = ("port_timer", "start", "link_lost", AppendEntries, Vote, TakeOver)
@@ -70,8 +70,7 @@ class LeadersGetTheirTime(ClusterInvariant):
                 self._heard[master.name] = (engine.term, replica.now_s)
             return
         term, heard_s = self._heard.pop(master.name, (-1, -math.inf))
-        timing, is_shared = master.settings.timing, replica.machine.state.access.team_count > 1
-        timeout_ms = replica.election_timeout_ms or (timing.teams_election_ms if is_shared else timing.election_min_ms)
+        timeout_ms = replica.election_timeout_ms or master.settings.timing.election_min_ms
         silent_ms = (replica.now_s - heard_s) * 1_000
         if engine.term == term + 1 and self._asked.get(master.name) != term and silent_ms < timeout_ms:
             self.fail(f"{master.name} starts an election after {silent_ms:.0f} of {timeout_ms} ms of silence")

@@ -1,4 +1,4 @@
-"""How long a leader may be silent: longer among several teams, or as the operator says."""
+"""How long a leader may be silent: as the operator says, however many teams there are."""
 
 from __future__ import annotations
 
@@ -11,9 +11,7 @@ from mesos_actor.testing import SimCluster, cluster
 
 ELECTION_S = 0.7
 """The random part of the timeout, a heartbeat's interval and the votes."""
-CASES = pytest.mark.parametrize(
-    ("teams", "setting_ms", "timeout_s"), [(0, 0, 0.5), (1, 0, 0.5), (2, 0, 3.0), (0, 5_000, 5.0), (2, 500, 0.5)]
-)
+CASES = pytest.mark.parametrize(("teams", "setting_ms", "timeout_s"), [(0, 0, 0.5), (2, 0, 0.5), (0, 5_000, 5.0)])
 
 
 def led(teams: int, setting_ms: int) -> tuple[SimCluster, SimMaster]:
@@ -24,7 +22,7 @@ def led(teams: int, setting_ms: int) -> tuple[SimCluster, SimMaster]:
         sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules, enforced=True))
     sim.run(2)
     leader = sim.leading_host()
-    assert leader is not None and sim.leader.cluster.access.team_count == teams
+    assert leader is not None and len(sim.leader.cluster.access.table.rules) == teams
     return sim, leader
 
 
@@ -66,7 +64,7 @@ def test_a_leader_without_a_majority_steps_down(teams: int, setting_ms: int, tim
 
 
 def test_a_follower_that_has_lost_its_own_link_does_not_depose_a_busy_leader() -> None:
-    sim, leader = led(2, 0)
+    sim, leader = led(0, 3_000)
     term = leader.replica.engine.term
     leader.host.pause(2_500_000)
     sim.world.break_links(leader.name, next(master.name for master in sim.masters if master is not leader))

@@ -328,8 +328,8 @@ def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Journal, "setCurrentTerm", set_current_term)
 
 
-def the_leader_of_teams_gets_no_more_time(patch: pytest.MonkeyPatch) -> None:
-    """(As it was.) The election timeout does not depend on the access table."""
+def the_election_timeout_is_ignored(patch: pytest.MonkeyPatch) -> None:
+    """Followers wait only for the default timeout, whatever the operator has set."""
     patch.setattr(Replica, "grace_s", 0.0)
 
 

@@ -144,9 +144,9 @@ def leaders_die() -> None:
                 leader.start()
 
 
-def the_leader_of_teams_takes_a_long_step() -> None:
-    """Longer than the election timeout of one team, and shorter than that of several."""
-    sim, leader = led(teams=2, setting_ms=0)
+def the_leader_takes_a_long_step() -> None:
+    """Longer than the default election timeout, and shorter than the operator's."""
+    sim, leader = led(teams=0, setting_ms=3_000)
     leader.host.pause(2_000_000)
     sim.run(2.5)
 

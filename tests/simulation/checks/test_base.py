@@ -144,8 +144,8 @@ def restart() -> None:
         ),
         (bugs.votes_are_given_twice, days.leaders_die, "one-leader-a-term"),
         (
-            bugs.the_leader_of_teams_gets_no_more_time,
-            days.the_leader_of_teams_takes_a_long_step,
+            bugs.the_election_timeout_is_ignored,
+            days.the_leader_takes_a_long_step,
             "leaders-get-their-time",
         ),
         (bugs.syncs_do_nothing, days.all_lose_power, "one-history"),

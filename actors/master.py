@@ -12,13 +12,13 @@ from functools import cache
 from typing import Any
 
 from ..protocol.errors import InternalError
-from ..protocol.ids import Address, MasterId, Node, Principal, Term, address
+from ..protocol.ids import Address, MasterId, Node, Term, address
 from ..protocol.messages.access import OrderServed
 from ..protocol.messages.base import Message
-from ..protocol.messages.clients import Leader, OnBehalf, WhoLeads
+from ..protocol.messages.clients import Leader, WhoLeads
 from ..protocol.messages.registry import Following, Leading, ProposalRefused
 from ..protocol.messages.reload import ApplySettings, KeysChanged
-from ..protocol.messages.scheduler import Refused, Subscribe
+from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import id_key
 from ..protocol.senders import Sender
 from .access.audit_relay import AuditRelay
@@ -105,25 +105,6 @@ class Master(Actor):
     @property
     def allocator(self) -> Allocator:
         return self._make_allocator() if self.leadership is None else self.leadership.tables.allocator
-
-    # -- for the transport, which limits each team's share of the time (transport.Teams)
-
-    def has_teams(self) -> bool:
-        """Whether this master leads several teams."""
-        return self.leadership is not None and self.leadership.cluster.access.team_count > 1
-
-    def team_of(self, principal: Principal) -> str:
-        """`Access.timed_team`; empty if this master does not lead."""
-        return "" if self.leadership is None else self.leadership.cluster.access.timed_team(principal)
-
-    def client_of(self, sender: Address, message: Message) -> Principal:
-        """The principal for which a holder of the cluster's key sends `message`; empty if there is none."""
-        if isinstance(message, OnBehalf):
-            return message.principal
-        if isinstance(message, Subscribe):
-            return message.info.principal
-        framework = None if self.leadership is None else self.leadership.cluster.framework_at.get(sender)
-        return Principal("") if framework is None else framework.info.principal
 
     # -- who leads
 

@@ -103,7 +103,6 @@ class Runtime(CommittingLoop):
     def _regulate(self, transport: object) -> None:
         if isinstance(transport, Regulated):
             self._regulated = transport
-            self.meters.append(transport)
             transport.regulate(self._inbox.__len__, frozenset(cell.name for cell in self._ports if cell.urgent))
 
     async def wait(self) -> None:

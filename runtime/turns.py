@@ -23,8 +23,7 @@ from ..protocol.messages.base import Message
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import TRUSTED
 from ..protocol.ports import LinkListener, Port, Urgent
-from ..transport.clock import work_ns
-from ..transport.transport import Meter, Regulated, Transport
+from ..transport.transport import Regulated, Transport
 from .actor_system import LOCAL, ActorSystem, Cell
 from .logs import Log
 from .supervisor import Supervisor
@@ -101,8 +100,6 @@ class MessageLoop(ActorSystem):
         self.transport: Transport | None = None
         #: the transport, if it supports backpressure
         self._regulated: Regulated | None = None
-        self.meters: list[Meter] = []
-        """The first that names a payer for a message is told its times. The start appends a Regulated transport."""
         #: a handler that takes longer is logged
         self._long_ns = settings.slow_handler_ms * 1_000_000
         self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
@@ -214,8 +211,6 @@ class MessageLoop(ActorSystem):
         offset_us = self._offset_us
         started_ns = monotonic_ns()
         count = min(self.settings.turn_messages, len(inbox))
-        meters = [one for one in self.meters if one.has_teams()]
-        meter, payer, before_ns = None, "", 0
         for _ in range(count):
             target, sender, principal, cause, message = inbox.popleft()
             if not isinstance(target, Cell):
@@ -229,10 +224,6 @@ class MessageLoop(ActorSystem):
             ctx.principal = principal
             ctx.cause = cause
             ctx.now_us = started_ns // 1_000 + offset_us
-            for meter in meters:
-                if payer := meter.payer_of(target.address, sender, principal, message):
-                    before_ns = work_ns()
-                    break
             try:
                 actor.on_message(ctx, sender, message)
                 effects = ctx.effects
@@ -250,8 +241,6 @@ class MessageLoop(ActorSystem):
                 if not self._running:
                     break
             ended_ns = monotonic_ns()
-            if payer and meter is not None:
-                meter.charge(node_of(sender), payer, work_ns() - before_ns, ended_ns - started_ns)
             if ended_ns - started_ns > slow_ns:
                 self._check_slow(target, type(message).__name__, ended_ns - started_ns)
             started_ns = ended_ns

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Mapping
 from typing import Protocol
 
 
@@ -37,22 +35,3 @@ class SystemClock:
 
     def monotonic_us(self) -> int:
         return time.monotonic_ns() // 1_000
-
-
-class _FullCollections(threading.local):
-    """The CPU time that each thread has spent on full runs of the cycle collector."""
-
-    spent_ns = 0
-
-    def __call__(self, phase: str, info: Mapping[str, int]) -> None:
-        if info["generation"] == 2:
-            self.spent_ns += time.thread_time_ns() if phase == "stop" else -time.thread_time_ns()
-
-
-FULL_COLLECTIONS = _FullCollections()
-"""A process that charges teams for their time adds this to `gc.callbacks`."""
-
-
-def work_ns() -> int:
-    """This thread's CPU time without `FULL_COLLECTIONS`, whose length depends on the data of all teams."""
-    return time.thread_time_ns() - FULL_COLLECTIONS.spent_ns

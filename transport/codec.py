@@ -322,15 +322,10 @@ def read_envelope(data: msgspec.Raw) -> Envelope | Unreadable:
     try:
         return _envelope_decoder.decode(data)
     except BAD_DATA as error:
-        return refuse_envelope(data, _text(error))
-
-
-def refuse_envelope(data: msgspec.Raw, why: str) -> Unreadable:
-    """One message of a Bulk as malformed, without decoding it. Raises PeerError as `read_envelope` does."""
-    try:
-        return _unreadable(_raw_envelope_decoder.decode(data), PeerError(why))
-    except BAD_DATA as error:
-        raise PeerError(f"envelope cannot be read: {_text(error)}") from error
+        try:
+            return _unreadable(_raw_envelope_decoder.decode(data), error)
+        except BAD_DATA:
+            raise PeerError(f"envelope cannot be read: {_text(error)}") from error
 
 
 def read_frame(data: bytes | memoryview) -> tuple[Frame, list[Unreadable]]:

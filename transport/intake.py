@@ -1,16 +1,16 @@
 """Fair queuing of received messages that the process cannot take yet, with one queue per account.
 
-An **account** is the unit of fairness: a client's or executor's principal with all its connections (in a leader that
-has teams, all principals of a team), or one node that holds the cluster's key.
+An **account** is the unit of fairness: a client's or executor's principal with all its connections, or one
+node that holds the cluster's key.
 
-Accounts are served round-robin, so a heavy sender delays only itself. A paused account gets no turn. A frame's cost is
-its size plus `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
+Accounts are served round-robin, so a heavy sender delays only itself. A frame's cost is its size plus
+`MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
 import msgspec
@@ -73,12 +73,10 @@ class Account:
     """One account's queues, one per node. These are also served round-robin, so a flooding client delays its user's
     other clients no more than any other client does."""
 
-    __slots__ = ("cost_bytes", "costs_bytes", "is_client", "messages", "name", "nodes", "principal")
+    __slots__ = ("cost_bytes", "costs_bytes", "is_client", "messages", "name", "nodes")
 
     def __init__(self, name: str, principal: Principal) -> None:
         self.name = name
-        #: The sender of its first parcel.
-        self.principal = principal
         self.is_client = not is_trusted(principal)
         #: Each node's queue, oldest parcel first. The first node is served next.
         self.nodes: dict[Node, deque[Parcel]] = {}
@@ -87,7 +85,7 @@ class Account:
         self.messages = 0
         self.cost_bytes = 0
 
-    def greediest(self) -> Node:
+    def largest_sender(self) -> Node:
         """The node with the highest queued cost."""
         return max(self.costs_bytes, key=self.costs_bytes.__getitem__)
 
@@ -102,38 +100,19 @@ class Intake:
         #: The part of `cost_bytes` that clients and executors have sent.
         self.clients_bytes = 0
         self._accounts: dict[str, Account] = {}
-        #: The names of the accounts that are left out of `turns`.
-        self.paused: set[str] = set()
 
     @property
     def messages(self) -> int:
         """The number of queued messages."""
         return sum(account.messages for account in self._accounts.values())
 
-    def pause(self, name: str) -> None:
-        """Give the account no turn until `resume`. Its parcels are still queued."""
-        if name in self._accounts and name not in self.paused:
-            self.turns.remove(self._accounts[name])
-        self.paused.add(name)
-
-    def resume(self, name: str) -> None:
-        """End the pause of a paused account."""
-        self.paused.remove(name)
-        if name in self._accounts:
-            self.turns.append(self._accounts[name])
-
     def get(self, name: str) -> Account | None:
         """The named account; None if it has nothing queued."""
         return self._accounts.get(name)
 
-    def greediest(self, holder_of: Callable[[Principal], str], only_clients: bool = False) -> Account:
-        """The account with the highest queued cost, of the holder whose accounts have most together. `holder_of` is
-        called for clients and executors; any other account is its own holder. There must be an account."""
-        held: dict[str, list[Account]] = {}
-        for one in self._accounts.values():
-            if one.is_client or not only_clients:
-                held.setdefault(holder_of(one.principal) if one.is_client else one.name, []).append(one)
-        accounts = max(held.values(), key=lambda accounts: sum(one.cost_bytes for one in accounts))
+    def largest(self, only_clients: bool = False) -> Account:
+        """Return the account with the highest queued cost. There must be one."""
+        accounts = (one for one in self._accounts.values() if one.is_client or not only_clients)
         return max(accounts, key=lambda one: one.cost_bytes)
 
     def add(self, name: str, parcel: Parcel) -> Account:
@@ -141,8 +120,7 @@ class Intake:
         account = self._accounts.get(name)
         if account is None:
             account = self._accounts[name] = Account(name, parcel.principal)
-            if name not in self.paused:
-                self.turns.append(account)
+            self.turns.append(account)
         account.nodes.setdefault(parcel.node, deque()).append(parcel)
         account.messages += parcel.left
         account.costs_bytes[parcel.node] = account.costs_bytes.get(parcel.node, 0) + parcel.cost_bytes
@@ -196,8 +174,7 @@ class Intake:
             return dropped
         del account.costs_bytes[node]
         if not account.nodes:
-            if name not in self.paused:
-                self.turns.remove(account)
+            self.turns.remove(account)
             del self._accounts[name]
         return dropped
 

@@ -56,8 +56,8 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Incoming bytes that ZeroMQ buffers for all clients, executors and unknown peers, such as unfinished frames. Above
     it, the account that buffers most loses connections (see buffer_guard.py)."""
     max_unread_bytes: int = 32 << 20
-    """Outgoing bytes queued for all blocked connections of one client key or team. Above it, the connections with the
-    most unread data are closed."""
+    """Outgoing bytes queued for all blocked connections of one client key; twice as many for all executors together.
+    Above it, the connections with the most unread data are closed."""
     max_unsent_bytes: int = 256 << 20
     """The same for the frames that ZeroMQ has taken for them (unsent_frames.py)."""
     max_dialled: int = 1_000
@@ -66,8 +66,7 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Inbound connections; further ones are refused. Capped at three quarters of the descriptor limit, to leave
     descriptors for connections that have not authenticated yet."""
     max_client_connections: int = 4_096
-    """Connections per client key or executor, or among several teams per team; further ones are refused. Capped at
-    half of all."""
+    """Connections per client key or executor; further ones are refused. Capped at half of all."""
     backlog: int = 4_096
     """Connections that the kernel queues until ZeroMQ accepts them (also capped by net.core.somaxconn). Thousands of
     agents may reconnect at once."""

@@ -38,39 +38,8 @@ class Transport(Protocol):
         """Send queued messages until the linger timeout, then stop permanently."""
 
 
-class Teams(Protocol):
-    """Tells a transport which team a message belongs to."""
-
-    def has_teams(self) -> bool:
-        """Whether `team_of` can return a team now."""
-        ...
-
-    def team_of(self, principal: Principal) -> str:
-        """The account that a client's new links share with its team; empty if its time is not limited."""
-        ...
-
-    def client_of(self, sender: Address, message: Message) -> Principal:
-        """For whom a gateway sends `message`; empty if the sender acts for itself."""
-        ...
-
-
-class Meter(Protocol):
-    """Charges teams for the time that a process's actors spend on their messages."""
-
-    def has_teams(self) -> bool:
-        """Whether `payer_of` can return a team now."""
-        ...
-
-    def payer_of(self, to: Address, sender: Address, principal: Principal, message: Message) -> str:
-        """The team that is to be charged for a message that has not been handled yet; empty if none is."""
-        ...
-
-    def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
-        """Report the times of a step for a message from `node`. The team may be paused for it: see stalls.py."""
-
-
 @runtime_checkable
-class Regulated(Meter, Protocol):
+class Regulated(Protocol):
     """A transport with backpressure: it delivers no faster than the process can handle, and serves peers fairly."""
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:

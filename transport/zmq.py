@@ -29,7 +29,6 @@ from .handshakes import Handshakes
 from .intake import Intake
 from .security import Keys
 from .settings import LISTENER_INTERVALS, TransportSettings
-from .stalls import Stalls
 from .transport import Deliver, LinkLost
 from .zap import Authenticator, Report
 from .zmq_links import Connection, Connections, empty_frame, is_dialable
@@ -83,10 +82,8 @@ class ZmqTransport(ReceivingHalf):
         self._max_connections = min(self._settings.max_connections, limit * 3 // 4)
         self._max_client_connections = min(self._settings.max_client_connections, max(1, self._max_connections // 2))
         self._intake = Intake()
-        self._turns, self._paused, self._stalls = self._intake.turns, self._intake.paused, Stalls()
-        self._single_until_us = {}
-        self.known_teams = {}
-        self._untold, self._told_until_us = {}, {}
+        self._turns = self._intake.turns
+        self._untold = {}
         self._waiting = lambda: 0
         self._sweep_timer: asyncio.TimerHandle | None = None
         if listen:

@@ -63,4 +63,4 @@ class BufferPart(IntakePart):
                 arrived_bytes = received_bytes(descriptor, self.relayed_bytes)
                 # Framing is counted generously, which must not add up to a credit. 0: it could not be measured.
                 connection.read_bytes = min(connection.read_bytes, arrived_bytes or connection.read_bytes)
-                yield Buffered(connection.holder, descriptor, arrived_bytes - connection.read_bytes)
+                yield Buffered(connection.principal, descriptor, arrived_bytes - connection.read_bytes)

@@ -9,31 +9,22 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 
 import msgspec
 
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
-from ..protocol.messages.access import PauseTeam
-from ..protocol.messages.base import Message
-from .clock import work_ns
 from .codec import (
-    SHORT_FRAME_BYTES,
     Bulk,
     Envelope,
     Frame,
     Unreadable,
     packed,
     read_envelope,
-    refuse_envelope,
 )
-from .density import DENSE_VALUES, MAX_TEAM_VALUES, count_values
 from .intake import PORTION, Account, Intake, Parcel, is_trusted
-from .security import ANONYMOUS, CLUSTER
-from .stalls import ALONE_US, Stalls
-from .transport import Teams
+from .security import CLUSTER
 from .zmq_links import Connection, Link
 from .zmq_sending import SENDS_TOO_MUCH, SendingHalf
 from .zmq_sockets import Dialled
@@ -67,18 +58,6 @@ class IntakePart(SendingHalf):
     _portion = PORTION
     _waiting: Callable[[], int]
     _urgent: frozenset[str] = frozenset()
-    #: Alias of `_intake.paused`, read for every frame.
-    _paused: set[str]
-    _stalls: Stalls
-    #: Account that has caused a gap -> until when its messages are delivered one by one, so that each has its gap.
-    _single_until_us: dict[str, int]
-    #: (gateway, team) -> the end of the latest pause of which it was told
-    _told_until_us: dict[tuple[Node, str], int]
-    teams: Teams | None = None
-    """Set in a master's process."""
-    known_teams: dict[str, Callable[[Principal], str]]
-    """By actor: returns a sender's team, or an empty one, where `teams` does not: in a follower or an agent. Such a
-    team shares the limits on connections and memory, but pays only for decoding dense messages."""
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
         """See transport.Regulated."""
@@ -107,82 +86,12 @@ class IntakePart(SendingHalf):
         for _ in range(min(len(intake.turns), self._settings.turn_messages)):
             if self._closed or not intake.turns or self._waiting() >= REFILL_BELOW:
                 return
-            parcel, envelopes = intake.take(self._portion_of(intake.turns[0].name))
+            parcel, envelopes = intake.take(self._portion)
             if parcel.news:
                 self._untold.pop(parcel.node, None)
                 self._tell_lost(parcel.node)
-            elif team := self._team_of(parcel.principal):
-                with self._charged(parcel.node, team):
-                    self._hand_over(parcel.node, parcel.principal, envelopes)
             else:
                 self._hand_over(parcel.node, parcel.principal, envelopes)
-
-    def _portion_of(self, account: str) -> int:
-        if account not in self._single_until_us:
-            return self._portion
-        if self._single_until_us[account] < self._clock.monotonic_us():
-            del self._single_until_us[account]
-        return 1
-
-    # -- teams ---------------------------------------------------------------------------------------------------------
-
-    def has_teams(self) -> bool:
-        """See transport.Meter."""
-        return self.teams is not None and self.teams.has_teams()
-
-    def _team_of(self, principal: Principal) -> str:
-        return "" if self.teams is None else self.teams.team_of(principal)
-
-    def _known_team(self, principal: Principal) -> str:
-        return next(filter(None, (team_of(principal) for team_of in self.known_teams.values())), "")
-
-    def _holder_of(self, principal: Principal) -> str:
-        """See Connection.holder. A team can have any number of executors, so their limits must not add up."""
-        return self._team_of(principal) or self._known_team(principal) or principal
-
-    def payer_of(self, to: Address, sender: Address, principal: Principal, message: Message) -> str:
-        """See transport.Meter."""
-        if self.teams is not None and principal in (CLUSTER, ANONYMOUS):
-            principal = self.teams.client_of(sender, message)
-        return principal and self._team_of(principal)
-
-    def charge(self, node: Node, team: str, cpu_ns: int, elapsed_ns: int) -> None:
-        """See transport.Meter."""
-        now_us = self._clock.monotonic_us()
-        is_gap = self._stalls.charge(team, cpu_ns, elapsed_ns, now_us)
-        if not (pause_us := self._stalls.pause_us(team, now_us)):
-            return
-        accounts, link = {team}, self._links.get(node)
-        if link is not None and link.route is not None and link.route.is_client:
-            accounts.add(link.account)  # a link that is older than the access table has another account
-        elif link is not None:
-            self._tell_gateway(node, team, pause_us, now_us)
-        if is_gap:
-            self._single_until_us |= dict.fromkeys(accounts, now_us + ALONE_US)
-        for account in sorted(accounts - self._paused):
-            if not is_gap:
-                self._count("team_paused", team=team, pause_ms=pause_us // 1_000)
-            self._intake.pause(account)
-            self._loop.call_later(pause_us / 1e6, self._resume, account)
-
-    @contextmanager
-    def _charged(self, node: Node, team: str) -> Iterator[None]:
-        started_us, before_ns = self._clock.monotonic_us(), work_ns()
-        yield
-        self.charge(node, team, work_ns() - before_ns, 1_000 * (self._clock.monotonic_us() - started_us))
-
-    def _tell_gateway(self, node: Node, team: str, pause_us: int, now_us: int) -> None:
-        """A gateway's link serves all teams, so the gateway must hold back the team's calls. It is told again when the
-        pause has doubled."""
-        if pause_us > 2 * (self._told_until_us.get((node, team), now_us) - now_us):
-            self._told_until_us = {key: end_us for key, end_us in self._told_until_us.items() if end_us > now_us}
-            self._told_until_us[node, team] = now_us + pause_us
-            self.send(address(node, "http"), "master", "", PauseTeam(team, pause_us))
-
-    def _resume(self, account: str) -> None:
-        if not self._closed:
-            self._intake.resume(account)
-            self._let_in_soon()
 
     def _let_in_soon(self) -> None:
         if self._intake_handle is None:
@@ -219,10 +128,10 @@ class IntakePart(SendingHalf):
         settings = self._settings
         only_clients = self._intake.clients_bytes > settings.max_waiting_clients_bytes
         if only_clients or self._intake.cost_bytes > settings.max_waiting_total_bytes:
-            account = self._intake.greediest(self._holder_of, only_clients)
+            account = self._intake.largest(only_clients)
         elif account.cost_bytes <= settings.max_waiting_bytes:
             return
-        node = account.greediest()
+        node = account.largest_sender()
         self._count("cut_off", node=node, account=account.name, waiting_bytes=account.cost_bytes)
         self.counters["dropped.cut-off"] += self._intake.drop(account.name, node)
         link = self._links.get(node)
@@ -253,7 +162,7 @@ class IntakePart(SendingHalf):
                 envelope = item
             else:
                 assert isinstance(item, msgspec.Raw)
-                found = self._read_late(node, principal, item)
+                found = self._read_late(node, item)
                 if found is None:
                     continue
                 envelope = found
@@ -262,9 +171,9 @@ class IntakePart(SendingHalf):
                 continue
             deliver(envelope.to, Address(f"{node}/{envelope.sender}"), principal, envelope.cause, envelope.message)
 
-    def _read_late(self, node: Node, principal: Principal, data: msgspec.Raw) -> Envelope | None:
+    def _read_late(self, node: Node, data: msgspec.Raw) -> Envelope | None:
         try:
-            found = self._decode_long(node, principal, data) if len(data) > SHORT_FRAME_BYTES else read_envelope(data)
+            found = read_envelope(data)
         except PeerError as error:
             self._count("dropped.undecodable", node=node, error=str(error))
             return None
@@ -272,19 +181,6 @@ class IntakePart(SendingHalf):
             return found
         self._answer(node, found)
         return None
-
-    def _decode_long(self, node: Node, principal: Principal, data: msgspec.Raw) -> Envelope | Unreadable:
-        """Like `read_envelope`, but refuse a team's message that has too many values."""
-        if self._team_of(principal):  # `let_in` charges it
-            return _decode_bounded(data)
-        team = self._known_team(principal)
-        if not team or count_values(memoryview(data), DENSE_VALUES) < DENSE_VALUES:
-            return read_envelope(data)
-        with self._charged(node, team):
-            try:
-                return _decode_bounded(data)
-            finally:
-                self._stalls.note_other(self._clock.monotonic_us())  # other teams' work comes from the leader
 
     def _answer(self, node: Node, item: Unreadable) -> None:
         self._count(f"dropped.{item.reason}", node=node, about=item.about, error=item.text)
@@ -297,9 +193,3 @@ class IntakePart(SendingHalf):
     def _flush_answers(self) -> None:
         self._flush_handle = None
         self.flush()
-
-
-def _decode_bounded(data: msgspec.Raw) -> Envelope | Unreadable:
-    if len(data) < MAX_TEAM_VALUES or count_values(memoryview(data), MAX_TEAM_VALUES) < MAX_TEAM_VALUES:
-        return read_envelope(data)
-    return refuse_envelope(data, f"it has {MAX_TEAM_VALUES} values or more; among several teams, send fewer at once")

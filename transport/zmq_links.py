@@ -39,7 +39,6 @@ class Connection:
     __slots__ = (
         "born_us",
         "descriptor",
-        "holder",
         "incoming",
         "is_client",
         "key",
@@ -58,8 +57,6 @@ class Connection:
         self.routing_id = routing_id
         self.descriptor = descriptor
         self.principal = principal
-        #: For whom it counts in the limits on connections and memory: the team when it connected, or the principal.
-        self.holder: str = principal
         #: The peer's public key; empty without security.
         self.key = b""
         #: Its frames bypass the intake up to this inbox length.
@@ -91,7 +88,7 @@ class Connections:
         self._by_routing_id: dict[bytes, Connection] = {}
         self._by_descriptor: dict[int, Connection] = {}
         self._closing: list[Connection] = []
-        self._of_holder: Counter[str] = Counter()
+        self._of_principal: Counter[str] = Counter()
         self.client_count = 0
         #: When the oldest connection in `_closing` was added.
         self.closing_since_us = 0
@@ -111,16 +108,16 @@ class Connections:
     def add(self, connection: Connection) -> None:
         self._by_routing_id[connection.routing_id] = connection
         self._by_descriptor[connection.descriptor] = connection
-        self._of_holder[connection.holder] += 1
+        self._of_principal[connection.principal] += 1
         self.client_count += connection.is_client
 
     def by_descriptor(self) -> dict[int, Connection]:
         """The connections that are open, oldest first."""
         return dict(self._by_descriptor)
 
-    def count(self, holder: str) -> int:
-        """The number of connections with this `Connection.holder`."""
-        return self._of_holder[holder]
+    def count(self, principal: Principal) -> int:
+        """The number of the principal's connections."""
+        return self._of_principal[principal]
 
     def has(self, connection: Connection) -> bool:
         """Whether the connection still owns its descriptor, according to the events so far."""
@@ -141,10 +138,10 @@ class Connections:
         closed, self._closing = self._closing, []
         for connection in closed:
             if self._by_routing_id.pop(connection.routing_id, None) is not None:
-                self._of_holder[connection.holder] -= 1
+                self._of_principal[connection.principal] -= 1
                 self.client_count -= connection.is_client
-                if not self._of_holder[connection.holder]:
-                    del self._of_holder[connection.holder]
+                if not self._of_principal[connection.principal]:
+                    del self._of_principal[connection.principal]
             if self._by_descriptor.get(connection.descriptor) is connection:
                 del self._by_descriptor[connection.descriptor]
         return closed

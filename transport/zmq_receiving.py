@@ -7,7 +7,7 @@ from functools import partial
 import zmq
 
 from ..protocol.errors import PeerError
-from ..protocol.ids import Address, Node, Principal
+from ..protocol.ids import Address, Node
 from .buffer_guard import FRAMING_BYTES
 from .codec import (
     SHORT_FRAME_BYTES,
@@ -241,11 +241,7 @@ class ReceivingHalf(BufferPart):
             return 1
         data = _contents(part)
         # Leave a client's messages undecoded if they will be queued.
-        is_queued = bool(self._turns) or link.account in self._paused
-        if len(data) > SHORT_FRAME_BYTES:
-            found = self._read_long(data, connection.node, connection.principal, is_queued and connection.is_client)
-        else:
-            found = self._read(data, connection.node, is_queued and connection.is_client)
+        found = self._read(data, connection.node, bool(self._turns) and connection.is_client)
         if found is None:
             return 1
         frame, bad = found
@@ -256,10 +252,7 @@ class ReceivingHalf(BufferPart):
 
     def _on_first_frame(self, routing_id: bytes, part: zmq.Frame) -> int:
         data = _contents(part)
-        if len(data) > SHORT_FRAME_BYTES and self._keys is not None:
-            found = self._read_long(data, Node(""), read_user_id(str(part.get("User-Id")))[0], late=False)
-        else:
-            found = self._read(data, "")
+        found = self._read(data, "")
         if found is None:
             if len(data) > SMALL_FRAME_BYTES:
                 self._hang_up_on_stranger(part)
@@ -290,12 +283,11 @@ class ReceivingHalf(BufferPart):
         epoch = self._mint.next(self._clock.now_us())
         connection = Connection(routing_id, descriptor, principal, frame.node, epoch, self._clock.monotonic_us())
         connection.key, connection.read_bytes = key, len(part) + FRAMING_BYTES
-        connection.holder = self._holder_of(principal)
         if not self._is_valid(connection):
             objection = REVOKED  # between its handshake and its first frame
         elif len(self._connections) >= self._max_connections:
             objection = FULL
-        elif connection.is_client and self._connections.count(connection.holder) >= self._max_client_connections:
+        elif connection.is_client and self._connections.count(principal) >= self._max_client_connections:
             objection = TOO_MANY
         else:
             self._handshakes.over(descriptor)
@@ -328,8 +320,7 @@ class ReceivingHalf(BufferPart):
             self._lose(link, "replaced")  # the peer was started again, or opened a new epoch
             link = self._links.get(node)  # the link-loss callback may have dialled the node again
         if link is None:
-            team = self._team_of(connection.principal)
-            account = node if is_trusted(connection.principal) else team or connection.principal
+            account = node if is_trusted(connection.principal) else connection.principal
             if self._untold.get(node, account) != account:
                 return "claimed"  # our actors have not yet seen the previous owner's link end
             link = self._links[node] = Link(node, self._clock.monotonic_us())
@@ -358,17 +349,6 @@ class ReceivingHalf(BufferPart):
                 self._lose(link, FRAME_TOO_FULL)
             return None
 
-    def _read_long(
-        self, data: bytes | memoryview, node: Node, principal: Principal, late: bool
-    ) -> tuple[Frame | Bulk, list[Unreadable]] | None:
-        """Like `_read`. A team's messages stay undecoded until its turn, and it is charged for the time."""
-        if not (team := self._team_of(principal)):
-            if team := self._known_team(principal):
-                self.charge(node, team, 0, 0)  # the team's pause applies to each of its keys and executors
-            return self._read(data, node, late or bool(team))
-        with self._charged(node, team):
-            return self._read(data, node, late=True)
-
     def _take(
         self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, bad: list[Unreadable], size_bytes: int
     ) -> int:
@@ -393,8 +373,7 @@ class ReceivingHalf(BufferPart):
         node, principal, deliver = link.node, source.principal, self._deliver
         # A short frame is a Bulk only while the intake is not empty.
         is_bulk = size_bytes > SHORT_FRAME_BYTES and isinstance(frame, Bulk)
-        is_held = link.account in self._paused or link.account in self._single_until_us
-        if self._turns or is_bulk or is_held or self._waiting() + count > source.room:
+        if self._turns or is_bulk or self._waiting() + count > source.room:
             self.counters["messages_received"] += count
             self._put_aside(link, source, frame, size_bytes)
             for item in bad:

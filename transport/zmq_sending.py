@@ -16,7 +16,7 @@ import zmq
 from ..protocol.errors import LocalError
 from ..protocol.ids import Address, Node, Principal, address
 from ..protocol.messages.base import Message
-from ..protocol.ownership import AGENT_PRINCIPAL
+from ..protocol.ownership import AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL
 from .clock import Clock
 from .key_ring import Handshake, KeyRing, agent_at
 from .link import EpochMint
@@ -38,6 +38,8 @@ CLOSING_REASONS = (SENDS_TOO_MUCH, FRAME_TOO_FULL, FULL, TOO_MANY, DOES_NOT_READ
 """Reasons that also close the TCP connection, because a peer that ignores the notice would keep sending."""
 UNREAD_EVERY_US = 100_000
 """How often the data that clients have not read is summed."""
+EXECUTORS_FACTOR = 2
+"""All executors together may leave this many times a client's limit unread. One key can start any number of them."""
 _ZERO_COPY_RECV = 10
 """An option of zmq_ctx_set(3), for which pyzmq has no name."""
 GOODBYE_S = 0.2
@@ -337,7 +339,7 @@ class SendingHalf(ABC):
 
     def _look_after_sending(self) -> None:
         if self._unsent.is_due:
-            self._cut_off_who_does_not_read(self._unsent.count(), self._settings.max_unsent_bytes)
+            self._disconnect_slow_readers(self._unsent.count(), self._settings.max_unsent_bytes)
         if self._router_used and self._listener is not None:
             self._router_used = False
             if is_readable(self._listener.socket):
@@ -358,19 +360,21 @@ class SendingHalf(ABC):
         if self._blocked and now_us - self._unread_counted_us > UNREAD_EVERY_US:
             self._unread_counted_us = now_us
             queued_bytes = {link: link.queued_bytes for link in self._blocked}
-            self._cut_off_who_does_not_read(queued_bytes, self._settings.max_unread_bytes)
+            self._disconnect_slow_readers(queued_bytes, self._settings.max_unread_bytes)
         self._look_after_sending()
 
-    def _cut_off_who_does_not_read(self, sizes_bytes: Mapping[Link, int], max_bytes: int) -> None:
+    def _disconnect_slow_readers(self, sizes_bytes: Mapping[Link, int], max_bytes: int) -> None:
         """Disconnect clients that do not read their replies, so that their many connections cannot fill our memory."""
         unread: dict[str, list[Link]] = {}
         for link in sizes_bytes:
             if link.route is not None and link.route.is_client:
-                unread.setdefault(link.route.holder, []).append(link)
+                is_executor = link.route.principal.startswith(EXECUTOR_PRINCIPAL)
+                unread.setdefault(EXECUTOR_PRINCIPAL if is_executor else link.route.principal, []).append(link)
         for account, links in unread.items():
             waiting_bytes = sum(sizes_bytes[link] for link in links)
+            limit_bytes = max_bytes * (EXECUTORS_FACTOR if account == EXECUTOR_PRINCIPAL else 1)
             for link in sorted(links, key=sizes_bytes.__getitem__, reverse=True):
-                if waiting_bytes <= max_bytes:
+                if waiting_bytes <= limit_bytes and sizes_bytes[link] <= max_bytes:
                     break
                 waiting_bytes -= sizes_bytes[link]
                 self._count("cut_off", node=link.node, account=account, unread_bytes=sizes_bytes[link])

@@ -92,18 +92,6 @@ def may_see(workload: Workload, principal: Principal, framework_id: FrameworkId,
     return workload.access.may_see(principal, _info_of(workload, framework_id))
 
 
-def timed_team(workload: Workload, principal: Principal) -> str:
-    """`Access.timed_team` of a client, or of an executor's owner."""
-    if principal.startswith(EXECUTOR_PRINCIPAL):
-        container = workload.containers.get(ContainerId(principal.removeprefix(EXECUTOR_PRINCIPAL)))
-        return (
-            ""
-            if container is None
-            else workload.access.timed_team(_info_of(workload, container.framework_id).principal)
-        )
-    return workload.access.timed_team(principal)
-
-
 def may_read(workload: Workload, principal: Principal, framework_id: FrameworkId, container_id: ContainerId) -> bool:
     """Return whether `principal` may read a sandbox: a client by the access table, an executor its own."""
     if principal.startswith(EXECUTOR_PRINCIPAL):

@@ -6,14 +6,12 @@ import contextlib
 import os
 import sys
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
-from ...actors.agent_parts.client_requests import timed_team
 from ...features.history.accountant import Accountant
 from ...isolation.checks.probers import checks_port
 from ...isolation.composing import ComposingContainerizer
@@ -121,13 +119,9 @@ class AgentAssembly:
             )
             host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking, measured.usable_cpus)
             settings = self.config.agent_settings(detected.resources, masters, __version__, *host, room)
-            made = (
-                Agent(settings, (Accountant,))
-                if self.http is None
-                else self.http.agent(settings, self._transport().node)
-            )
-            self._transport().known_teams["agent"] = partial(timed_team, made.workload)
-            return made
+            if self.http is None:
+                return Agent(settings, (Accountant,))
+            return self.http.agent(settings, self._transport().node)
 
         runtime.spawn("agent", agent, durable=True)
 

@@ -9,14 +9,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ...actors.agent import Agent
-from ...actors.agent_parts.client_requests import timed_team
 from ...actors.settings import AgentSettings
 from ...features.gateway.shell.agent_server import AgentServer
 from ...features.gateway.shell.credentials import Credentials
 from ...features.gateway.shell.executor_credentials import ExecutorCredentials, KeysOf, executor_token
+from ...features.gateway.shell.fair_queue import FairQueue
 from ...features.gateway.shell.host import HostLoadPort
 from ...features.gateway.shell.socket_holders import SocketHolders
-from ...features.gateway.shell.team_meter import TeamMeter
 from ...features.gateway.shell.tls import Tls
 from ...features.history.accountant import Accountant
 from ...features.mesos_api.http_agent import AgentApis
@@ -26,7 +25,7 @@ from ...isolation.network.isolator import routed_address
 from ...isolation.sandbox_browser import SandboxBrowser
 from ...protocol import environment
 from ...protocol.errors import ConfigError
-from ...protocol.ids import ContainerId, Node, Principal
+from ...protocol.ids import ContainerId, Node
 from ...runtime.loop import Runtime
 from ...transport.security import Keys
 from .process_metrics import of_agent
@@ -67,10 +66,8 @@ class AgentHttp:
         others = Credentials(
             None if keys is None else keys.authorized, config.http_trust, (config.hostname, config.advertise)
         )
-        meter = TeamMeter(self._has_teams, self._team_of, {})
-        runtime.meters.insert(0, meter)
         if keys is None:
-            self._server = AgentServer(LOOPBACK, port, others, queue=meter.queue)
+            self._server = AgentServer(LOOPBACK, port, others, queue=FairQueue())
         else:
             host = _host_of(listen).strip("[]")
             holders, tls = SocketHolders(self._executors, partial(routed_address, work_dir)), None
@@ -81,7 +78,7 @@ class AgentHttp:
 
                 tls = Tls(keys.directory, required=config.http_tls == "on", report_bad=report)
             credentials = ExecutorCredentials(executor_keys, holders, others)
-            self._server = AgentServer(host, port, credentials, holders, tls, meter.queue)
+            self._server = AgentServer(host, port, credentials, holders, tls, FairQueue())
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: of_agent(runtime, work_dir / "launcher" / LOCK_NAME)))
         runtime.add_port("libprocess", LibprocessPort(AgentServer.actor))
@@ -99,12 +96,6 @@ class AgentHttp:
     def executor_environment(self, keys: Keys, container_id: ContainerId) -> dict[str, str]:
         """Return the variable with the token of the executor that has these keys."""
         return {environment.EXECUTOR_TOKEN: executor_token(keys, container_id)}
-
-    def _has_teams(self) -> bool:
-        return self._agent is not None and self._agent.workload.access.team_count > 1
-
-    def _team_of(self, principal: Principal) -> str:
-        return "" if self._agent is None else timed_team(self._agent.workload, principal)
 
     def _executors(self) -> Mapping[ContainerId, int]:
         return {} if self._agent is None else self._agent.workload.executor_pids()

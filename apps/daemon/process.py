@@ -40,7 +40,6 @@ from ...runtime.work_directory import (
     location_of,
 )
 from ...transport import descriptors
-from ...transport.clock import FULL_COLLECTIONS
 from ...transport.codec import build_frame_decoder
 from ...transport.security import Keys, choose_keys
 from ...transport.transport import Deliver, LinkLost
@@ -224,11 +223,6 @@ class Daemon:
                     settings, lambda: TimedAllocator(share_permille), measure, keeps_history, MASTER_EXTENSIONS
                 )
             made.cluster_keys = lambda: self._sealing_keys
-            self._transport().teams = made
-            # A follower has the table too, and must keep room for the connections of its next term.
-            self._transport().known_teams["master"] = lambda name: registry.replica.machine.state.access.timed_team(
-                name
-            )
             return made
 
         runtime.add_port("registry", registry)
@@ -334,7 +328,6 @@ class Daemon:
                 # Imported objects are never freed and reference counting frees messages, so collect rarely.
                 gc.freeze()
                 gc.set_threshold(GC_AFTER)
-                gc.callbacks.append(FULL_COLLECTIONS)
                 await runtime.wait()
             finally:
                 await runtime.stop()

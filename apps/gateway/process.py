@@ -13,9 +13,9 @@ from pathlib import Path
 import msgspec
 
 from ...features.gateway.shell.credentials import Credentials
+from ...features.gateway.shell.fair_queue import FairQueue
 from ...features.gateway.shell.host import HostLoadPort
 from ...features.gateway.shell.port_sharing.accepted import accepted_sockets
-from ...features.gateway.shell.team_meter import TeamMeter
 from ...features.gateway.shell.tls import ACCEPT_BATCH, Tls, turn_away
 from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
 from ...features.mesos_api.shell.libprocess_port import LibprocessPort
@@ -27,7 +27,6 @@ from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.session import dialling
 from ...runtime.supervisor import Supervisor
-from ...transport.clock import FULL_COLLECTIONS
 from ...transport.security import load_keys
 from ..daemon.process_metrics import of_loop, of_process
 from .supervisor import ANNOUNCE_VARIABLE, GatewayConfig
@@ -36,14 +35,6 @@ WARM_UP_S, WARM_UP_POLL_S = 2.0, 0.01
 """How long a new gateway waits for the leader's state before it takes connections, to spare early clients a 503."""
 GC_AFTER = 50_000
 """Allocations between two runs of the cycle collector, which would otherwise scan the mirror too often."""
-
-
-def meter_of(gateway: MasterGateway) -> TeamMeter:
-    """The meter that charges teams for their requests to `gateway`, and for their frameworks there."""
-    mirror = gateway.feed.mirror
-    return TeamMeter(
-        lambda: mirror.access.team_count > 1, lambda name: mirror.access.timed_team(name), gateway.admission.subscribers
-    )
 
 
 class Gateway:
@@ -66,8 +57,7 @@ class Gateway:
                 page_files=page_files(),
             )
         )
-        self._meter = meter_of(self._actor)
-        self._server = SaslServer(Credentials(authorized, config.trust, hostnames), self._meter.queue)
+        self._server = SaslServer(Credentials(authorized, config.trust, hostnames), FairQueue())
 
     def _report_tls(self, error: MesosActorError) -> None:
         self._log.event("warning", "certificate_unusable", {"text": f"{error}; the previous one stays in use"})
@@ -80,7 +70,6 @@ class Gateway:
         """Serve until the master exits. Raises MesosActorError or OSError if the gateway cannot continue."""
         # A failed actor ends the process: a restarted one would not know the open streams, whose clients would hang.
         runtime = Runtime(transport=dialling(self._keys, self._log), log=self._log, supervisor=Supervisor(intensity=0))
-        runtime.meters.append(self._meter)
         runtime.add_port("http", self._server)
         runtime.add_port("host", HostLoadPort(lambda: self._measure(runtime)))
         runtime.add_port("libprocess", LibprocessPort(mark_of=self._server.marks.of))
@@ -136,7 +125,6 @@ def main() -> int:
     log = Log(json=config.log_json, level=config.log_level)
     gc.freeze()
     gc.set_threshold(GC_AFTER)
-    gc.callbacks.append(FULL_COLLECTIONS)
     try:
         asyncio.run(Gateway(config, log).run())
     except (MesosActorError, OSError) as error:

@@ -81,7 +81,7 @@ class Orders:
         kind = type(messages[0]).__name__ if messages else ""
         if access.order_error(request.principal, kind):
             if not messages or not (audits or kind == "Teardown"):
-                raise CallError(403, "403 Forbidden.")  # a leader of an older release would take the order as ours
+                raise CallError(403, "403 Forbidden.")  # the leader would take the order as ours
             if kind in ORDER_RIGHTS:
                 messages = messages[:1]  # one refusal is enough for the audit log, and fills no queue
         try:

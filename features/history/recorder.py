@@ -131,7 +131,7 @@ class Recorder:
             return
         roles = None if access.sees_all(ctx.principal) else access.grant(ctx.principal).roles
         agents = tuple(self._cluster.agents) if message.table != "usage" else ()
-        ctx.send(HISTORY, ReadHistory(sender, message, ctx.principal, roles, agents, access.home_of(ctx.principal)))
+        ctx.send(HISTORY, ReadHistory(sender, message, ctx.principal, roles, agents))
 
     @handles(HistoryRead, sender=Sender.PORT)
     def on_read(self, ctx: Context, _sender: Address, message: HistoryRead) -> None:

@@ -23,7 +23,6 @@ from ..gateway.mirroring.feed import Feed
 from ..gateway.mirroring.mirror import Mirror
 from ..gateway.mirroring.mirror_events import Event
 from ..gateway.orders import Orders
-from ..gateway.sliced_reads import SlicedReads
 from ..page.polls import Polls
 from ..page.server import Page
 from .master.endpoint_orders import EndpointOrders
@@ -35,7 +34,7 @@ from .scheduler.admission import Admission
 from .scheduler.native_drivers import NativeDrivers
 from .scheduler.scheduler_api import SchedulerApi
 
-PARTS = (Feed, Orders, EventStreams, Facts, Admission, Page, Polls, SlicedReads)
+PARTS = (Feed, Orders, EventStreams, Facts, Admission, Page, Polls)
 """The gateway's parts that have message handlers."""
 
 
@@ -60,32 +59,21 @@ class MasterGateway(Actor):
         self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
         self.streams = EventStreams(self.feed.mirror)
         self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
-        self.admission = Admission(lambda: self.feed.leader, lambda name: self.feed.mirror.access.teammates(name))
+        self.admission = Admission(lambda: self.feed.leader)
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
-        self.reads = SlicedReads(lambda: self.feed.mirror.access, self.feed.mirror.from_copy)
-        operator_api = OperatorApi(self.facts, self.orders, self.streams, self.reads)
+        operator_api = OperatorApi(self.facts, self.orders, self.streams)
         self.page = Page(self.feed, self.orders, settings.page_files)
         self.routes = {
             **self.page.routes,
             "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER),
             **self.drivers.routes,
             "/api/v1": routes.Route(operator_api.on_request, routes.READWRITE),
-            **Endpoints(self.facts, self.reads).routes,
+            **Endpoints(self.facts).routes,
             **EndpointOrders(self.facts, operator_api).routes,
         }
         self._parts = Composition(
-            (
-                self,
-                self.feed,
-                self.orders,
-                self.streams,
-                self.facts,
-                self.admission,
-                self.page,
-                self.page.polls,
-                self.reads,
-            ),
+            (self, self.feed, self.orders, self.streams, self.facts, self.admission, self.page, self.page.polls),
             {**self.guards, Sender.ASKED: anybody},
         )
 
@@ -121,7 +109,6 @@ class MasterGateway(Actor):
     @handles(HttpGone, sender=Sender.PORT)
     def on_gone(self, ctx: Context, _sender: Address, message: HttpGone) -> None:
         self.streams.gone(message.exchange)
-        self.reads.gone(message.exchange)
         self.page.gone(message.exchange)
         self.scheduler_api.on_gone(ctx, message)
 

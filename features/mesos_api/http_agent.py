@@ -19,7 +19,6 @@ from ...protocol.senders import Sender
 from ..gateway.answers import STATUS_TEXTS
 from ..gateway.errors import CallError
 from ..gateway.routes import Route, dispatch
-from ..gateway.sliced_reads import SlicedReads
 from ..history.accountant import Accountant
 from .agent.endpoints import AgentEndpoints
 from .agent.executor_api import ExecutorApi
@@ -49,9 +48,8 @@ class AgentApis:
         measurements = Measurements(
             view, agent.reports, agent.questions, agent.conditions, agent.extensions.get(Accountant)
         )
-        self._reads = SlicedReads(lambda: agent.workload.access)
-        endpoints = AgentEndpoints(view, measurements, self._reads)
-        operator_api = AgentOperatorApi(view, files, measurements, self._nested, self._reads)
+        endpoints = AgentEndpoints(view, measurements)
+        operator_api = AgentOperatorApi(view, files, measurements, self._nested)
         process = ProcessEndpoints(view.flags, measurements.metrics, "slave", FAMILIES)
         for_clients = {
             **process.routes(READONLY),
@@ -75,7 +73,7 @@ class AgentApis:
             self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False, reads_body=False)
         self._streamed_routes = {path: route._replace(do=_refuse_stream) for path, route in self.routes.items()}
         self._streamed_routes["/api/v1"] = self.routes["/api/v1"]
-        agent.extensions.add(self._executor_api, files, measurements, self._nested, self._native, self._reads)
+        agent.extensions.add(self._executor_api, files, measurements, self._nested, self._native)
 
     @on_event("agent_started")
     def on_start(self, ctx: Context) -> None:
@@ -86,7 +84,7 @@ class AgentApis:
     @handles(HttpRequest, sender=Sender.PORT)
     def on_http_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
         self._view.verbosity.note(ctx, request)
-        # A request whose body is streamed has not waited for its team's turn.
+        # A request whose body is streamed has not waited for its principal's turn.
         dispatch(ctx, self._streamed_routes if request.more else self.routes, request, "/slave(1)")
 
     @handles(HttpDrained, sender=Sender.PORT)
@@ -99,10 +97,9 @@ class AgentApis:
         self._executor_api.on_gone(ctx, message.exchange)
         self._nested.on_gone(ctx, message.exchange)
         self._files.on_gone(message.exchange)
-        self._reads.gone(message.exchange)
 
 
-PARTS = (AgentApis, ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors, SlicedReads)
+PARTS = (AgentApis, ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors)
 """The parts that have message handlers."""
 
 

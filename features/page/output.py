@@ -64,12 +64,6 @@ class OutputReader:
             ctx.send(self._agent, ReadFile(*where, OperationId(file.asked)))
         return self._tell("The task's agent does not answer; trying again.") if is_late else None
 
-    def drop(self, answer: FileData) -> None:
-        """Ignore an agent's answer. The next read asks for the same data."""
-        for file in self._files.values():
-            if file.asked == answer.operation_id:
-                file.asked = ""
-
     def take(self, sender: Address, answer: FileData) -> dict[str, Any] | None:
         """Return the event for an agent's answer, or None if it has no news."""
         path = next((path for path, file in self._files.items() if file.asked == answer.operation_id), None)

@@ -11,7 +11,6 @@ A part is sent when it has changed. Equal views are built and encoded once for a
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -45,12 +44,8 @@ MAX_STREAMS, MAX_STREAMS_PER_PRINCIPAL = 1_000, 200
 MAX_QUERY_CHARS = 2_000
 ROWS_PER_TILE, ROWS_PER_REQUEST = 10, 1_000
 """The cost of encoding a tile anew, and of the tick that a request causes, in scanned rows."""
-ROWS_PER_READ, BYTES_PER_ROW = 100, 64
-"""The cost of reading a task's output, and of encoding that or a view. These count only among several teams."""
-SENT_BYTES_PER_ROW, ROWS_PER_STREAM = 256, 30
-"""Likewise, the cost of sending a view, and of an open page in a tick."""
-MAX_TEAM_BYTES = 32 << 20
-"""Among several teams, a team whose open views take more than this gets no further one."""
+MAX_VIEWS_BYTES = 128 << 20
+"""While all open views take more than this, a further one shows an error."""
 VIEW_ROWS_PER_S = 25_000
 """A view that scans more rows than this is rebuilt less often than once a second."""
 MEDIA_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -81,17 +76,23 @@ class _Stream:
     output: OutputReader | None = None
 
 
+def event(name: str, data: bytes) -> bytes:
+    """Frame JSON as a server-sent event. Encoded JSON has no line breaks."""
+    return b"event: %b\ndata: %b\n\n" % (name.encode(), data)
+
+
 class _Part:
-    """Encoded JSON and its digest, which is computed once for all streams."""
+    """A named JSON value as an event, and its digest. Both are computed once for all streams."""
 
-    __slots__ = ("data", "digest")
+    __slots__ = ("data", "digest", "event")
 
-    def __init__(self, value: object) -> None:
+    def __init__(self, name: str, value: object) -> None:
         self.data = msgspec.json.encode(value)
         self.digest = hashlib.blake2b(self.data, digest_size=16).digest()
+        self.event = event(name, self.data)
 
 
-_TOO_LARGE = {"view": _Part({"failure": "The open pages of your team are too large together. Close some."})}
+_TOO_LARGE = {"view": _Part("view", {"failure": "The open pages are too large together. Close some."})}
 
 
 @dataclass(slots=True)
@@ -102,17 +103,10 @@ class _Built:
     due_us: int = 0
     task_number: int = -1
     """In the view of a task: its number in the mirror."""
-    team: str = ""
-    """Among several teams, the one that has paid for it."""
 
     @property
     def size_bytes(self) -> int:
         return sum(len(part.data) for part in self.parts.values())
-
-
-def event(name: str, data: bytes) -> bytes:
-    """Frame JSON as a server-sent event. Encoded JSON has no line breaks."""
-    return b"event: %b\ndata: %b\n\n" % (name.encode(), data)
 
 
 class Page:
@@ -131,8 +125,6 @@ class Page:
         self._tiles, self._usage = Tiles(), Usage()
         self._built: dict[ViewKey, _Built] = {}
         self._budget, self._ticked_us = Budget(), 0
-        self._sending = Budget()
-        """Separate, so that building views cannot keep them from being sent."""
         self._led_us = 0
         """When the mirror last had a leader."""
         self.routes = {
@@ -177,10 +169,9 @@ class Page:
         query = routes.query_of(request)
         if query.get("view") not in VIEWS:
             raise CallError(400, f"view: {query.get('view')!r} is not one of {', '.join(VIEWS)}")
-        home_of = self._feed.mirror.access.home_of
-        own = Counter(home_of(stream.principal) for stream in self.streams.values())[home_of(request.principal)]
+        own = sum(stream.principal == request.principal for stream in self.streams.values())
         if len(self.streams) >= MAX_STREAMS or own >= MAX_STREAMS_PER_PRINCIPAL:
-            raise CallError(503, f"{len(self.streams)} pages are open, {own} of them yours or your team's; close one")
+            raise CallError(503, f"{len(self.streams)} pages are open, {own} of them yours; close one")
         once = request.path.rstrip("/").endswith("/view")
         if once and not self._feed.mirror.whole:
             raise CallError(503, "No leading master has answered yet")
@@ -188,9 +179,8 @@ class Page:
         self.streams[request.exchange] = _Stream(request.principal, query, cursor, once)
         if not once:
             ctx.send(HTTP, HttpResponse(request.exchange, 200, _STREAM, more=True))
-        if len(self.streams) == 1 or self._budget.allows(home_of(request.principal), ctx.now_us):
-            more = ROWS_PER_STREAM * own if self._feed.mirror.access.timed_team(request.principal) else 0
-            self._budget.spend(home_of(request.principal), ROWS_PER_REQUEST + more, ctx.now_us)
+        if len(self.streams) == 1 or self._budget.allows(request.principal, ctx.now_us):
+            self._budget.spend(request.principal, ROWS_PER_REQUEST, ctx.now_us)
             self._wake(ctx)
 
     def _wake(self, ctx: Context) -> None:
@@ -208,14 +198,8 @@ class Page:
         stream = self.streams.get(int(number)) if number.isascii() and number.isdigit() else None
         if stream is None or stream.output is None:
             return
-        team, data = self._feed.mirror.access.timed_team(stream.principal), b""
-        if team and not self._budget.allows(team, ctx.now_us):  # many reads may have begun while it did
-            stream.output.drop(message)
-        elif piece := stream.output.take(sender, message):
-            data = msgspec.json.encode(piece)
-            ctx.send(HTTP, HttpChunks(int(number), (event("output", data),)))
-        if team:
-            self._budget.spend(team, ROWS_PER_READ + (len(message.data) + len(data)) // BYTES_PER_ROW, ctx.now_us)
+        if piece := stream.output.take(sender, message):
+            ctx.send(HTTP, HttpChunks(int(number), (event("output", msgspec.json.encode(piece)),)))
 
     def refused(self, ctx: Context, sender: Address, message: Refused) -> bool:
         """Handle a refusal and return whether it concerns the page. A refused poll is repeated in its time."""
@@ -252,9 +236,10 @@ class Page:
         self._led_us = ctx.now_us if self._feed.leader else self._led_us
         clock = event("clock", msgspec.json.encode({"now_us": ctx.now_us, "led_us": self._led_us}))
         hosts: dict[tuple[str, str], bytes] = {}
+        bodies: dict[ViewKey, bytes] = {}
         for exchange, stream in list(self.streams.items()):
             if stream.once:
-                self._answer_once(ctx, exchange, stream)
+                self._answer_once(ctx, exchange, stream, bodies)
                 continue
             chunks = [clock] if is_second or not stream.sent else []
             chunks += self._news(ctx, exchange, stream, hosts) if mirror.whole else ()
@@ -275,78 +260,60 @@ class Page:
             for key in self._keys(stream):
                 readers.setdefault(key, []).append(stream)
         self._built = {key: self._built.get(key) or _Built() for key in readers}
-        kept_bytes = Counter[str]()
-        for built in self._built.values():
-            kept_bytes[built.team] += built.size_bytes
+        kept_bytes = sum(built.size_bytes for built in self._built.values())
         for key, built in sorted(self._built.items(), key=lambda pair: pair[1].due_us):
-            payers = (one for one in readers[key] if not key[1] or self._allows(ctx, self._budget, one))
+            payers = (one for one in readers[key] if not key[1] or self._budget.allows(one.principal, ctx.now_us))
             if built.due_us > ctx.now_us or (payer := next(payers, None)) is None:
                 continue
-            kept_bytes[built.team] -= built.size_bytes
-            built.team = self._feed.mirror.access.timed_team(payer.principal)
-            if key[1] and built.team and kept_bytes[built.team] > MAX_TEAM_BYTES:
+            kept_bytes -= built.size_bytes
+            if key[1] and kept_bytes > MAX_VIEWS_BYTES:
                 built.parts, built.due_us, built.task_number = _TOO_LARGE, ctx.now_us + SECOND_US, -1
             else:
                 self._rebuild(ctx, built, payer, is_view=bool(key[1]))
-            kept_bytes[built.team] += built.size_bytes
+            kept_bytes += built.size_bytes
 
     def _rebuild(self, ctx: Context, built: _Built, payer: _Stream, is_view: bool) -> None:
-        state = self._feed.mirror.state
         scene = Scene(self._sight(payer), self._tiles, self._usage, self.polls, ctx.now_us)
         parts = _view(ctx, scene, payer.query) if is_view else summary(scene)
-        built.parts = {name: _Part(part) for name, part in parts.items()}
+        built.parts = {name: _Part(name, part) for name, part in parts.items()}
         built.task_number = (parts.get("view", {}).get("task") or {}).get("number", -1)
         pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
         # Until the leader has answered the poll, cheap views are built again at once.
         built.due_us = ctx.now_us + pause_us - (0 if self.polls.is_fresh(ctx.now_us) else SECOND_US)
-        more = built.size_bytes // BYTES_PER_ROW + len(state.frameworks) * is_view if built.team else 0
-        self._budget.spend(state.access.home_of(payer.principal), scene.scanned + more, ctx.now_us)
+        self._budget.spend(payer.principal, scene.scanned, ctx.now_us)
 
-    def _allows(self, ctx: Context, budget: Budget, stream: _Stream) -> bool:
-        access = self._feed.mirror.access
-        team = access.timed_team(stream.principal)
-        is_turn_over = bool(team) and budget.is_turn_over(team, ctx.now_us)
-        return not is_turn_over and budget.allows(access.home_of(stream.principal), ctx.now_us)
-
-    def _pay_for_sending(self, ctx: Context, stream: _Stream, size_bytes: int) -> bool:
-        """Return whether the stream may be sent this much now, and if so count it."""
-        if team := self._feed.mirror.access.timed_team(stream.principal):
-            if not self._allows(ctx, self._sending, stream):
-                return False
-            self._sending.spend(team, size_bytes // SENT_BYTES_PER_ROW, ctx.now_us)
-        return True
-
-    def _answer_once(self, ctx: Context, exchange: int, stream: _Stream) -> None:
-        built = self._built[self._keys(stream)[1]]
-        if built.parts and self._pay_for_sending(ctx, stream, built.size_bytes):
+    def _answer_once(self, ctx: Context, exchange: int, stream: _Stream, bodies: dict[ViewKey, bytes]) -> None:
+        """Answer with the view, once it is built. `bodies` shares the answers among the requests of one tick."""
+        built = self._built[key := self._keys(stream)[1]]
+        if built.parts:
             del self.streams[exchange]
-            body = msgspec.json.encode({name: msgspec.Raw(part.data) for name, part in built.parts.items()})
+            whole = {name: msgspec.Raw(part.data) for name, part in built.parts.items()}
+            body = bodies[key] = bodies.get(key) or msgspec.json.encode(whole)
             ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", JSON), *HEADERS), body))
 
     def _news(self, ctx: Context, exchange: int, stream: _Stream, hosts: dict[tuple[str, str], bytes]) -> list[bytes]:
         """Return the events that the stream lacks. `hosts` shares the encoded tiles among the streams of one tick."""
-        sight, chunks, team = self._sight(stream), [], self._feed.mirror.access.home_of(stream.principal)
+        sight, chunks = self._sight(stream), []
         cursor = self._tiles.cursor(sight)
         if stream.cursor != cursor:
-            if (sight.key, stream.cursor) not in hosts and self._budget.allows(team, ctx.now_us):
+            if (sight.key, stream.cursor) not in hosts and self._budget.allows(stream.principal, ctx.now_us):
                 data, count = self._tiles.since(stream.cursor, sight)
                 hosts[sight.key, stream.cursor] = event("hosts", data)
-                self._budget.spend(team, count * (ROWS_PER_TILE if sight.key else 1), ctx.now_us)
+                self._budget.spend(stream.principal, count * (ROWS_PER_TILE if sight.key else 1), ctx.now_us)
             if (sight.key, stream.cursor) in hosts:
                 chunks.append(hosts[sight.key, stream.cursor])
                 stream.cursor = cursor
-        rights = {"rights": _Part(self._actions.rights(stream.principal))}
+        rights = {"rights": _Part("rights", self._actions.rights(stream.principal))}
         for parts in (rights, *(self._built[key].parts for key in self._keys(stream))):
             for name, part in parts.items():
-                if stream.sent.get(name) != part.digest and self._pay_for_sending(ctx, stream, len(part.data)):
+                if stream.sent.get(name) != part.digest:
                     stream.sent[name] = part.digest
-                    chunks.append(event(name, part.data))
+                    chunks.append(part.event)
         task = sight.state.tasks.get(self._built[self._keys(stream)[1]].task_number)
         # A new leader numbers the tasks anew, so the number of the last view can be another task's.
         if task is not None and (task.framework_id, task.task_id) == (stream.query["id"], stream.query["task"]):
             stream.output = stream.output or OutputReader(f"{PREFIX}{exchange}")
-            may_ask = not sight.state.access.timed_team(stream.principal) or self._budget.allows(team, ctx.now_us)
-            if may_ask and (notice := stream.output.ask(ctx, sight, task)):
+            if notice := stream.output.ask(ctx, sight, task):
                 chunks.append(event("output", msgspec.json.encode(notice)))
         return chunks
 

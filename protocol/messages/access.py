@@ -44,13 +44,6 @@ class ChangeAccess(Message, frozen=True):
     enforced: bool = True
 
 
-class PauseTeam(Message, frozen=True):
-    """Leader to a gateway's port `http`: the team has used its share of the leader's time, so its calls must wait."""
-
-    team: Id[str]
-    pause_us: int
-
-
 class AuditLine(Value, frozen=True):
     """One order that a leader has received."""
 

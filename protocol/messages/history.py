@@ -200,8 +200,6 @@ class ReadHistory(Message, frozen=True):
     """The client sees the rows of its principal and of these roles; None: all rows."""
     agents: Many[str]
     """The agents that the leader expects to report. Unended tasks of other agents are LOST."""
-    team: str = ""
-    """The principal's team (`Access.home_of`), whose queries share one limit."""
 
 
 class HistoryRead(Message, frozen=True):

@@ -64,8 +64,6 @@ class HttpResponse(Message, frozen=True):
     headers: Headers = ()
     body: bytes = b""
     more: bool = False
-    blocks: tuple[bytes, ...] = ()
-    """In place of `body` and without `more`: a large body, which is compressed and written block by block."""
 
 
 class HttpChunks(Message, frozen=True):
@@ -74,8 +72,6 @@ class HttpChunks(Message, frozen=True):
     exchange: int
     chunks: tuple[bytes, ...] = ()
     last: bool = False
-    blocks: tuple[bytes, ...] = ()
-    """One large chunk that precedes `chunks`, and is written block by block."""
 
 
 class PeerMessage(Message, frozen=True):

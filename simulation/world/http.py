@@ -104,7 +104,7 @@ class FakeHttp(AnsweringPort):
             return
         if isinstance(message, HttpResponse):
             exchange.status, exchange.is_open = message.status, message.more
-            exchange.body = message.body + b"".join(message.blocks)
+            exchange.body = message.body
         elif isinstance(message, HttpChunks):
             exchange.chunks += message.chunks
             exchange.is_open = not message.last

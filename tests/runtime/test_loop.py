@@ -7,10 +7,8 @@ import os
 import random
 import signal
 import threading
-import time
 from collections.abc import Callable, Coroutine
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
@@ -549,26 +547,6 @@ def test_a_slow_handler_is_named() -> None:
             assert log.events("slow_handler")[0]["handler"] == "Ping"
             assert log.events("slow_handler")[0]["actor"] == "slow"
             assert runtime.counts["slow_handlers"] == 1
-
-    run(scenario())
-
-
-def test_the_first_meter_with_a_payer_gets_a_cpu_time_without_waiting() -> None:
-    class Descheduled(Actor):
-        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-            time.sleep(0.05)
-
-    async def scenario() -> None:
-        runtime = Runtime(log=MemoryLog())
-        before, meter, after = (Mock(payer_of=Mock(return_value=team)) for team in ("", "@lab", "@ads"))
-        runtime.meters += (before, meter, after)
-        runtime.spawn("a", Descheduled)
-        async with runtime:
-            runtime.post("a", ping(1))
-            await until(lambda: meter.charge.called)
-        _, team, cpu_ns, elapsed_ns = meter.charge.call_args.args
-        assert (team, 0 < cpu_ns < 25_000_000 < elapsed_ns) == ("@lab", True)
-        assert not (before.charge.called or after.charge.called)
 
     run(scenario())
 

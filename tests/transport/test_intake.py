@@ -102,38 +102,15 @@ def test_nothing_is_lost_doubled_or_reordered_and_the_books_are_right(steps: lis
     assert intake.cost_bytes == 0
 
 
-def test_the_greediest_is_the_node_of_which_most_waits() -> None:
+def test_the_largest_sender_is_the_node_of_which_most_waits() -> None:
     intake = Intake()
     for node, count in (("peer:1", 10), ("peer:2", 6), ("peer:2", 6)):
         account = intake.add("bob", parcel(node, 0, count))
     intake.add("carol", parcel("peer:3", 0, 21))
 
-    assert account.greediest() == "peer:2"
-    assert intake.greediest(str) is account
+    assert account.largest_sender() == "peer:2"
+    assert intake.largest() is account
     assert Counter(found.name for found in intake.turns) == {"bob": 1, "carol": 1}
-
-
-def test_many_small_accounts_of_one_team_are_greedier_than_one_larger_account() -> None:
-    intake, envelopes = Intake(), [Envelope("agent", "a", "", Ping(Term(0)))]
-    for name, size_bytes in (("lab1", 4_000), ("lab2", 5_000), ("ads1", 8_000), ("cluster", 7_000)):
-        intake.add(name, Parcel(Node(f"peer:{name}"), Principal(name), envelopes, size_bytes))
-
-    assert (intake.greediest(str).name, intake.greediest(lambda name: name[:3]).name) == ("ads1", "lab2")
-
-
-def test_a_paused_account_keeps_its_messages_and_gets_no_turn() -> None:
-    intake = Intake()
-    intake.add("@lab", parcel("peer:a", 0, 1))
-    for name in ("@lab", "@web"):
-        intake.pause(name)
-    intake.add("@lab", parcel("peer:a", 1, 1))
-    intake.add("@web", parcel("peer:b", 2, 1))
-    assert (list(intake.turns), intake.messages, intake.greediest(str, only_clients=True).name) == ([], 3, "@lab")
-
-    assert intake.drop("@web", Node("peer:b")) == 1
-    for name in ("@lab", "@web"):
-        intake.resume(name)
-    assert ([intake.take()[0].node for _ in range(2)], list(intake.turns)) == (["peer:a", "peer:a"], [])
 
 
 def test_a_clients_long_parcel_is_delivered_one_message_at_a_time() -> None:

@@ -5,22 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from pathlib import Path
-from unittest.mock import Mock, patch
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, TaskId, Term, address
-from mesos_actor.protocol.messages.access import PauseTeam
+from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Term, address
 from mesos_actor.protocol.messages.agents import Ping
-from mesos_actor.protocol.messages.scheduler import FromExecutor, Reconcile, Refused, Teardown
-from mesos_actor.transport import unsent_frames, zmq_intake
+from mesos_actor.protocol.messages.scheduler import FromExecutor, Teardown
+from mesos_actor.transport import unsent_frames
 from mesos_actor.transport.codec import FRAME_TARGET_MESSAGES, MAX_FRAME_MESSAGES, Batch, encode_header
 from mesos_actor.transport.intake import MESSAGE_COST_BYTES
 from mesos_actor.transport.security import CLUSTER, Keys, create_client_key, load_keys
 from mesos_actor.transport.settings import TransportSettings
-from mesos_actor.transport.stalls import MAX_PAUSE_US
 from mesos_actor.transport.zmq_receiving import ReceivingHalf
 from tests.transport.conformance import pings
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
@@ -37,10 +35,6 @@ def bob(keys: Keys, tmp_path: Path) -> Keys:
     keys.authorized.mkdir(exist_ok=True)
     (keys.authorized / "bob.pub").write_text(public)
     return load_keys(tmp_path / "bob")
-
-
-LAB = Mock(team_of=lambda principal: "@lab" if principal == "bob" else "", client_of=lambda *_: "bob")
-"""Teams of which `bob` is in `@lab`, and for whom the cluster's key speaks."""
 
 
 class Busy:
@@ -77,121 +71,6 @@ def test_a_frame_of_too_many_messages_ends_the_link_and_says_why(world: ZmqWorld
     assert ("link_ended", "peer:too-many-messages-in-a-frame") in [(e, f.get("reason")) for e, f in flooder.reports]
     assert len(master.delivered) == 2
     assert other.lost == []
-
-
-def test_a_team_that_stalls_the_process_waits_and_loses_nothing(
-    world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    master, flooder, other = world.listening(keys), world.end(bob), world.end(keys)
-    master.transport.teams = LAB
-    connected(world, flooder, master)
-    master.transport.charge(master.node, "@ads", 1, 1)
-    master.transport.charge(flooder.node, "@lab", 10**12, 10**12)
-    monkeypatch.setattr(master.transport, "charge", Mock())
-    flooder.send(address(master.node, "master"), Ping(Term(0)))
-    world.run_until(lambda: master.transport.waiting_messages == 1)
-    connected(world, other, master)
-    assert (len(master.delivered), master.transport.crowded) == (2, False)
-
-    master.transport._resume("@lab")
-    world.run_until(lambda: len(master.delivered) == 3)
-
-
-def dense(count: int) -> Reconcile:
-    return Reconcile(FrameworkId("f"), tuple((TaskId(f"task{number}"), AgentId("")) for number in range(count // 3)))
-
-
-@pytest.mark.parametrize("process", ["leader", "follower or agent", "without teams"])
-def test_a_teams_message_with_too_many_values_is_refused_undecoded(
-    world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch, process: str
-) -> None:
-    monkeypatch.setattr(zmq_intake, "MAX_TEAM_VALUES", 25_000)
-    master, flooder = world.listening(keys), world.end(bob)
-    master.transport.teams = LAB if process == "leader" else None
-    master.transport.known_teams = {} if process == "without teams" else {"master": LAB.team_of}
-    flooder.send(address(master.node, "master"), dense(25_000))
-    world.run_until(lambda: bool(master.delivered or flooder.delivered))
-
-    refusals = [one.message.text for one in flooder.delivered if isinstance(one.message, Refused)]
-    assert ["25000 values or more" in text for text in refusals] == [True] * (process != "without teams")
-
-
-def test_a_follower_or_agent_pauses_a_team_only_for_dense_messages(
-    world: ZmqWorld, keys: Keys, bob: Keys, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(zmq_intake, "work_ns", Mock(side_effect=range(0, 10**12, 10**9)))
-    master, flooder = world.listening(keys), world.end(bob)
-    master.transport.known_teams = {"master": LAB.team_of}
-    flooder.send(
-        address(master.node, "master"), FromExecutor(FrameworkId("f"), AgentId(""), ExecutorId(""), bytes(10**6))
-    )
-    world.run_until(lambda: len(master.delivered) == 1)
-    assert not master.transport._paused
-
-    flooder.send(address(master.node, "master"), dense(25_000))
-    world.run_until(lambda: len(master.delivered) == 2)
-    assert master.transport._paused == {"@lab", "bob"}
-    assert master.transport._stalls.pause_us("@lab", master.transport._clock.monotonic_us()) > MAX_PAUSE_US // 2
-
-
-def test_after_a_gap_a_teams_messages_are_delivered_one_by_one(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
-    master, flooder = world.listening(keys), world.end(bob)
-    master.transport.teams = LAB
-    connected(world, flooder, master)
-    master.transport.charge(flooder.node, "@lab", 4_000_000, 4_000_000)
-    world.run_until(lambda: not master.transport._paused)
-    with patch.object(master.transport, "_hand_over", wraps=master.transport._hand_over) as hand_over:
-        send_frame(world, flooder, 5)
-        world.run_until(lambda: len(master.delivered) == 6)
-
-    assert [len(call.args[2]) for call in hand_over.call_args_list] == [1] * 5
-
-
-def test_a_gateway_is_told_of_its_clients_pause_and_is_not_paused(world: ZmqWorld, keys: Keys) -> None:
-    master, gateway = world.listening(keys), world.end(keys)
-    master.transport.teams, to = LAB, address(master.node, "master")
-    connected(world, gateway, master)
-    team = master.transport.payer_of(to, address(gateway.node, "f"), CLUSTER, Ping(Term(0)))
-    master.transport.charge(master.node, "@ads", 1, 1)
-    for _ in range(3):
-        master.transport.charge(gateway.node, team, 10**12, 10**12)
-    master.send(address(gateway.node, "gateway"), Ping(Term(0)))
-    gateway.send(to, Ping(Term(0)))
-    world.run_until(lambda: len(master.delivered) == 2 and len(gateway.delivered) >= 2)
-
-    assert [(one.actor, one.message) for one in gateway.delivered[:-1]] == [("http", PauseTeam("@lab", MAX_PAUSE_US))]
-
-
-def executors_of_one_team(world: ZmqWorld, agent: ZmqEnd, count: int, settings: TransportSettings) -> list[ZmqEnd]:
-    agent.transport.known_teams = {"agent": lambda principal: "@lab" if principal.startswith("executor:") else ""}
-    return [
-        world.end(agent.transport.authorize_executor(ContainerId(f"c{n}")), settings=settings) for n in range(count)
-    ]
-
-
-def test_the_executors_of_a_team_share_the_limit_on_connections(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
-    agent = world.listening(keys, settings=replace(QUICK, max_client_connections=1))
-    first, second = executors_of_one_team(world, agent, 2, QUICK)
-    connected(world, first, agent)
-    second.send(address(agent.node, "agent"), Ping(Term(0)))
-
-    world.run_until(lambda: agent.transport.counters["refused.too-many-connections"] == 1)
-    connected(world, world.end(bob), agent)
-
-
-def test_a_paused_teams_long_frames_are_not_decoded_even_on_a_new_connection(
-    world: ZmqWorld, keys: Keys, bob: Keys
-) -> None:
-    master, flooder = world.listening(keys), world.end(bob)
-    master.transport.teams = LAB
-    master.transport.charge(master.node, "@ads", 1, 1)
-    master.transport.charge(flooder.node, "@lab", 10**12, 10**12)
-    flooder.send(
-        address(master.node, "master"), FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), bytes(99_999))
-    )
-    world.run_until(lambda: master.transport.waiting_messages == 1)
-
-    assert type(master.transport._intake.greediest(str).nodes[flooder.node][0].take(1)[0]) is msgspec.Raw
 
 
 def test_long_unreadable_frames_are_read_one_at_a_time(
@@ -377,14 +256,17 @@ def test_messages_for_urgent_ports_pass_the_queue_unless_a_stranger_sends_them(
 
 
 @pytest.mark.parametrize("size_bytes", [10_000, 100_000])
-def test_a_teams_executors_that_read_nothing_share_one_limit_which_the_kernel_does_not_raise(
+def test_executors_that_read_nothing_share_one_limit_which_the_kernel_does_not_raise(
     world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch, size_bytes: int
 ) -> None:
     """Each is sent less than the limit, and less than a socket's send buffer can grow to."""
     monkeypatch.setattr(unsent_frames, "COUNT_EVERY_BYTES", 1 << 16)
+    monkeypatch.setattr("mesos_actor.transport.zmq_sending.EXECUTORS_FACTOR", 1)
     settings = replace(QUICK, heartbeat_interval_ms=0, max_unsent_bytes=2_000_000)
     agent = world.listening(keys, settings=settings)
-    for executor in executors_of_one_team(world, agent, 8, replace(settings, high_water_frames=2)):
+    for number in range(8):
+        own = agent.transport.authorize_executor(ContainerId(f"c{number}"))
+        executor = world.end(own, settings=replace(settings, high_water_frames=2))
         connected(world, executor, agent)
         dialled = next(iter(executor.transport._dialled.values())).dialled
         assert dialled is not None

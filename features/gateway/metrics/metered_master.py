@@ -16,16 +16,14 @@ from ....actors.metrics.series import Histogram, Metrics, series
 from ....actors.problems.listing import problems
 from ....actors.problems.problem import Problem
 from ....actors.settings import MasterSettings
-from ....protocol.fair_bounds import evicted
-from ....protocol.ids import Address, FrameworkId, Node
+from ....protocol.ids import Address, Node
 from ....protocol.messages.base import Message
 from .traffic import OFFER_OUTCOMES, Traffic
 
 ALLOCATE_TIMER = "allocate"
 MAX_PROBLEMS, MAX_PROBLEM_CHARS = 100, 1_000
 MAX_FRAMEWORKS = 1_000
-"""Limit on the frameworks, oldest first, and on the principals whose counters are reported. Above it, the team that
-has most frameworks loses its newest."""
+"""Limit on the frameworks, oldest first, and on the principals whose counters are reported."""
 
 
 def problem_series(found: Sequence[Problem]) -> Metrics:
@@ -74,15 +72,9 @@ class TermMeter:
             found |= {f"frameworks/{principal}/messages_{verb}": float(calls) for verb in ("received", "processed")}
         found |= problem_series(problems(self.term.operators.view(ctx)))
         return found | self._measure_process(), tuple(
-            (one, dict(traffic.of_framework.get(one, ()))) for one in self._reported()
+            (one, dict(traffic.of_framework.get(one, ())))
+            for one in islice(self.term.cluster.frameworks, MAX_FRAMEWORKS)
         )
-
-    def _reported(self) -> list[FrameworkId]:
-        cluster = self.term.cluster
-        newest = list(reversed(cluster.frameworks.values()))
-        teams = [cluster.access.timed_team(one.info.principal) for one in newest]
-        dropped = evicted(teams, len(newest) - MAX_FRAMEWORKS)
-        return [one.framework_id for at, one in enumerate(newest) if at not in dropped][::-1]
 
 
 class MeteredMaster(Master):

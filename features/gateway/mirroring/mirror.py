@@ -12,7 +12,6 @@ from ....protocol.access import Access
 from ....protocol.ids import OperationId, Term
 from ....protocol.messages.access import AccessTable
 from ....protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
-from ..pieces import Pieces, finished
 from .mirror_events import (
     AgentAdded,
     AgentRemoved,
@@ -40,9 +39,7 @@ class Mirror:
         self.reader: str | None = None
         """The principal whose request is being handled; None between requests."""
         self._view: tuple[str, MirroredState] | None = None
-        """The last reader that needed a copy of the state, with that copy. It never changes."""
-        self._copy: MirroredState | None = None
-        """The state of the sliced read that is running now."""
+        """The last reader that needed a copy of the state, with that copy."""
         self.whole = False
         """Whether a full synchronisation has completed."""
         self.question = Watch(OperationId("watch-0"), as_client=as_client)
@@ -58,34 +55,11 @@ class Mirror:
     @property
     def state(self) -> MirroredState:
         """The state as of the latest response, without what `reader` may not see. So no endpoint needs a filter."""
-        if self._copy is not None:
-            return self._copy
         if self.reader is None or self._state.access.sees_all(self.reader):
             return self._state
         if self._view is None or self._view[0] != self.reader:
-            self._view = (self.reader, finished(restricted(self._state, self.reader)))
+            self._view = (self.reader, restricted(self._state, self.reader))
         return self._view[1]
-
-    def from_copy(self, reader: str, pieces: Pieces) -> Pieces:
-        """Pass on `pieces`. For all their steps, `state` is what `reader` may see at the first step of the result."""
-        answers = self._answers
-        if self._view is not None and self._view[0] == reader:
-            view = self._view[1]
-        else:
-            view = yield from restricted(self._state, reader)
-        if answers == self._answers:
-            self._view = (reader, view)
-        for holder in (*view.agents.values(), *view.frameworks.values()):
-            yield from holder.sum_up()
-        while True:
-            self._copy = view
-            try:
-                piece = next(pieces, None)
-            finally:
-                self._copy = None
-            if piece is None:
-                return
-            yield piece
 
     @property
     def access(self) -> Access:

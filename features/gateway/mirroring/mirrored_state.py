@@ -25,11 +25,8 @@ from ....protocol.messages.watching import (
 )
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.task_state import TERMINAL, TaskState
-from ..pieces import ROW_COST, Steps, batches
 
 ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
-ALLOCATED = "allocated"
-"""The key in `made` of the result of `Holder.sum_up`."""
 
 
 class Holder:
@@ -49,20 +46,13 @@ class Holder:
 
     def allocated(self) -> dict[Role, Resources]:
         """Return the resources of tasks and executors, by allocation role."""
-        known: dict[Role, Resources] | None = self.made.get(ALLOCATED)
-        return _allocated(self.tasks.values(), self.executors.values()) if known is None else known
-
-    def sum_up(self) -> Steps[None]:
-        """Compute `allocated` step by step, and cache it. The holder must not change meanwhile."""
-        if ALLOCATED in self.made:
-            return
-        held = {role: [resources] for role, resources in _allocated((), self.executors.values()).items()}
-        for batch, cost in batches(list(self.tasks.values())):
-            for role, resources in _allocated(batch, ()).items():
-                held.setdefault(role, []).append(resources)
-            yield cost
-        self.made[ALLOCATED] = _sums(held)
-        yield ROW_COST * (1 + len(self.executors))
+        held: dict[Role, list[Resources]] = {}
+        for task in self.tasks.values():
+            if task.state not in TERMINAL:
+                held.setdefault(task.role, []).append(task.resources)
+        for executor in self.executors.values():
+            held.setdefault(executor.role, []).append(executor.resources)
+        return _sums(held)
 
     def offered(self) -> dict[Role, Resources]:
         """Return the offered resources, by role."""
@@ -70,16 +60,6 @@ class Holder:
         for offer in self.offers.values():
             held.setdefault(offer.role, []).append(offer.resources)
         return _sums(held)
-
-
-def _allocated(tasks: Iterable[TaskRow], executors: Iterable[ExecutorRow]) -> dict[Role, Resources]:
-    held: dict[Role, list[Resources]] = {}
-    for task in tasks:
-        if task.state not in TERMINAL:
-            held.setdefault(task.role, []).append(task.resources)
-    for executor in executors:
-        held.setdefault(executor.role, []).append(executor.resources)
-    return _sums(held)
 
 
 def _sums(held: dict[Role, list[Resources]]) -> dict[Role, Resources]:

@@ -1,5 +1,5 @@
-"""Limits on the connections and the memory of each HTTP principal. The principals of a team share one account,
-and so do unauthenticated clients."""
+"""Limits on the connections and the memory of each HTTP principal. Unauthenticated clients share one account. So do
+all executors, because one key can start any number of them."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from ....protocol.ids import Principal
+from ....protocol.ownership import EXECUTOR_PRINCIPAL
 from ....transport.settings import TransportSettings
 from .http_connection import HttpConnection
 from .origins import ByOrigin
@@ -36,6 +37,8 @@ class Accounts:
 
     def assign(self, connection: HttpConnection, principal: Principal) -> None:
         """Put the connection into the account of `principal`."""
+        if principal.startswith(EXECUTOR_PRINCIPAL):
+            principal = Principal(EXECUTOR_PRINCIPAL)
         if self.principals.get(connection) == principal:
             return
         self.remove(connection)

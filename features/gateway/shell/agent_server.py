@@ -55,11 +55,9 @@ class _PacedConnection(HttpConnection):
             self.data_received(data)
 
     def pause_writing(self) -> None:
-        super().pause_writing()
         self.is_full = True
 
     def resume_writing(self) -> None:
-        super().resume_writing()
         self.is_full = False
         self.report_drain()
 

@@ -1,9 +1,7 @@
-"""Fair queuing of HTTP requests: accounts are served round-robin, however many connections each has. An **account** is
-a team, or a principal that has none.
+"""Fair queuing of HTTP requests: principals are served round-robin, however many connections each has.
 
 Most schedulers send one call at a time, so round-robin alone would put one expensive request before each of their
-calls. While other accounts are active, an account is therefore paused for as long as its expensive request took. A team
-is also paused for its time here (team_meter.py), and on the leader's request for its time there.
+calls. While other principals are active, one is therefore paused for as long as its expensive request took.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ import time
 from collections.abc import Callable
 
 from ....protocol.ids import Principal
-from ....transport.clock import work_ns
+from .cpu_time import work_ns
 
 QUANTUM_S = 0.005
 """CPU time for which one connection's pipelined requests are served in a row. A longer service is expensive."""
@@ -25,23 +23,14 @@ Serve = Callable[[], None]
 
 
 class FairQueue:
-    """Holds at most one entry for each connection. `cpu_s` returns this thread's CPU time, and `team_of` a principal's
-    team, or an empty one. `has_teams` returns whether there are several."""
+    """Holds at most one entry for each connection. `cpu_s` returns this thread's CPU time."""
 
-    def __init__(
-        self,
-        cpu_s: Callable[[], float] = lambda: work_ns() / 1e9,
-        team_of: Callable[[Principal], str] = lambda _: "",
-        has_teams: Callable[[], bool] = lambda: False,
-    ) -> None:
-        self.has_teams = has_teams
+    def __init__(self, cpu_s: Callable[[], float] = lambda: work_ns() / 1e9) -> None:
         self._cpu_s = cpu_s
-        self._team_of = team_of
         self._waiting: dict[str, dict[Serve, None]] = {}
-        #: The account of each entry, which a new access table does not change.
+        #: The principal of each entry.
         self._accounts: dict[Serve, str] = {}
-        #: The timer that ends each pause.
-        self._paused: dict[str, asyncio.TimerHandle] = {}
+        self._paused: set[str] = set()
         self._serving: Serve | None = None
         self._started_cpu_s = 0.0
         #: When each of the two latest authenticated accounts was served.
@@ -52,16 +41,12 @@ class FairQueue:
         """The number of connections with a request that waits."""
         return len(self._accounts)
 
-    def account_of(self, principal: Principal) -> str:
-        """The principal's team, or without one the principal."""
-        return self._team_of(principal) or principal
-
     def add(self, principal: Principal, serve: Serve) -> None:
-        """Call `serve` when the account of `principal` is next, which may be immediately."""
+        """Call `serve` when `principal` is next, which may be immediately."""
         if serve == self._serving and self._cpu_s() - self._started_cpu_s < QUANTUM_S:
             serve()
         else:
-            account = self._accounts.setdefault(serve, self.account_of(principal))
+            account = self._accounts.setdefault(serve, principal)
             self._waiting.setdefault(account, {})[serve] = None
             self._serve_next()
 
@@ -72,17 +57,8 @@ class FairQueue:
             if not self._waiting[account]:
                 del self._waiting[account]
 
-    def pause(self, account: str, pause_s: float) -> None:
-        """Serve no request of `account` for `pause_s`, or until the end of a longer pause that it already has."""
-        loop = asyncio.get_running_loop()
-        if timer := self._paused.get(account):
-            if timer.when() >= loop.time() + pause_s:
-                return
-            timer.cancel()
-        self._paused[account] = loop.call_later(pause_s, self._resume, account)
-
     def _resume(self, account: str) -> None:
-        del self._paused[account]
+        self._paused.remove(account)
         self._serve_next()
 
     def _serve_next(self) -> None:
@@ -110,7 +86,8 @@ class FairQueue:
         since_s = time.monotonic() - ACTIVE_S
         active = {*self._waiting, *(one for one, served_s in self._served_s.items() if served_s > since_s)}
         if active - {account, ""}:
-            self.pause(account, self._cpu_s() - self._started_cpu_s)
+            self._paused.add(account)
+            asyncio.get_running_loop().call_later(self._cpu_s() - self._started_cpu_s, self._resume, account)
         self._finish(account)
 
     def _finish(self, account: str) -> None:

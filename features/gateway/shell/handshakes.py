@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ....transport.clock import work_ns
+from .cpu_time import work_ns
 from .origins import ByOrigin, origin_of
 
 MAX_WAITING, MAX_STARTED = 1_024, 256

@@ -12,8 +12,7 @@ import re
 import socket
 import zlib
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Any, Protocol, cast
 from urllib.parse import unquote
@@ -21,7 +20,6 @@ from urllib.parse import unquote
 import httptools
 
 from ....protocol.ids import Principal
-from .block_writer import BlockWriter
 from .fair_queue import FairQueue
 from .origins import Origin, origin_of
 from .paced_input import InputTurns, PacedInput
@@ -45,8 +43,6 @@ MAX_UNREAD_BYTES = 16 << 20
 """A client that leaves more of a stream unread is disconnected. A larger first write, a state snapshot, is allowed."""
 REQUEST_TIMEOUT_S = 60.0
 """How long a request may take to arrive, once it has begun."""
-HALF_CLOSED_TIMEOUT_S = 10.0
-"""How long an answer that is built in slices may take to begin after the end of input. The client may have gone."""
 STREAMED = "application/recordio"
 """Bodies of this media type are passed on as they arrive."""
 PHRASES = {status.value: status.phrase for status in HTTPStatus}
@@ -132,7 +128,6 @@ class HttpConnection(PacedInput):
         self._date = date
         self._parser: Any = httptools.HttpRequestParser(self)
         self._loop = asyncio.get_running_loop()
-        self._output = cast(BlockWriter, None)
         self.here = ""
         self.peer: tuple[str, int] = ("", 0)
         self.origin: Origin = ""
@@ -151,13 +146,12 @@ class HttpConnection(PacedInput):
     def buffered_bytes(self) -> int:
         """Memory held by unanswered requests and unread responses."""
         reading = len(self.unparsed) + (0 if self._reading is None else self._reading.size_bytes)
-        return reading + self._waiting_bytes + self._output.unsent_bytes
+        return reading + self._waiting_bytes + self.transport.get_write_buffer_size()
 
     # -- asyncio ----------------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
-        self._output = BlockWriter(self.transport)
         own, peer = transport.get_extra_info("sockname"), transport.get_extra_info("peername")
         if isinstance(own, tuple) and isinstance(peer, tuple):
             # A dual-stack socket reports IPv4 addresses in their IPv6 form.
@@ -175,28 +169,10 @@ class HttpConnection(PacedInput):
         self._owner.closed(self)
         self._parser = None
 
-    def pause_writing(self) -> None:
-        self._output.set_full(True)
-
-    def resume_writing(self) -> None:
-        self._output.set_full(False)
-
     def eof_received(self) -> bool:
         # A native driver exits without waiting for the response to its TEARDOWN, which may still be queued.
         self._input_ended = True
-        return not self._streams and (self._queue is not None if self._waiting else self._wait_for_slices())
-
-    def _wait_for_slices(self) -> bool:
-        """After the end of input, allow time for the last answer if it may be built in slices. Returns whether so."""
-        request = self._current
-        if request is None or request.more or self._queue is None or not self._queue.has_teams():
-            return False
-        if request.method != "GET" and not request.path.rstrip("/").endswith("/api/v1"):
-            return False  # a scheduler that has gone must not be subscribed
-        self._forget_deadline()
-        if not self._output.unsent_bytes:
-            self._deadline = self._loop.call_later(HALF_CLOSED_TIMEOUT_S, self.close)
-        return True
+        return not self._streams and bool(self._waiting) and self._queue is not None
 
     def data_received(self, data: bytes) -> None:
         if self._streams and self._current is not None and not self._current.more:
@@ -316,7 +292,7 @@ class HttpConnection(PacedInput):
             self._refuse(HTTPStatus.BAD_REQUEST)
         else:
             self._take(request)
-        if self._input_ended and not self._waiting and not self._wait_for_slices():
+        if self._input_ended and not self._waiting:
             self._loop.call_soon(self.close)  # after the actors have had one iteration to respond
 
     def _take(self, request: Request) -> None:
@@ -324,29 +300,16 @@ class HttpConnection(PacedInput):
         request.exchange = self._owner.begin(self, request)
         request.body.clear()
 
-    def respond(self, status: int, headers: Headers, body: bytes, more: bool, blocks: Sequence[bytes] = ()) -> None:
+    def respond(self, status: int, headers: Headers, body: bytes, more: bool) -> None:
         """Send the response to the current request; with `more`, start a streamed response. See HttpResponse."""
         request = self._current
         if request is None or self.transport.is_closing():
             return
-        if self._input_ended:
-            self._forget_deadline()
-        if more or not (blocks or len(body) >= MIN_GZIP_BYTES) or not _takes_gzip(request):
-            self._respond(request, status, headers, body, more, blocks)
-            return
-        send = partial(self._respond, request, status, (*headers, ("Content-Encoding", "gzip")))
-        if blocks:
-            self._output.pack(blocks, GZIP_LEVEL, partial(send, b"", False))
-            self._owner.grown(self)
-        else:
-            send(_packed(body), False, ())
-
-    def _respond(
-        self, request: Request, status: int, headers: Headers, body: bytes, more: bool, blocks: Sequence[bytes]
-    ) -> None:
+        if not more and len(body) >= MIN_GZIP_BYTES and _takes_gzip(request):
+            headers, body = (*headers, ("Content-Encoding", "gzip")), zlib.compress(body, GZIP_LEVEL, wbits=31)
         lines = [f"HTTP/1.1 {status} {PHRASES.get(status, '')}", f"Date: {self._date()}"]
         if not more:
-            lines.append(f"Content-Length: {len(body) + sum(map(len, blocks))}")
+            lines.append(f"Content-Length: {len(body)}")
         elif request.version != "1.0":
             lines.append("Transfer-Encoding: chunked")
         lines += [f"{name}: {value}" for name, value in headers]
@@ -364,8 +327,6 @@ class HttpConnection(PacedInput):
             return
         if request.method == "HEAD":
             self.transport.write(head)
-        elif blocks:
-            self._output.write_blocks((head, *blocks))
         elif len(body) <= MAX_JOINED_BYTES:
             self.transport.write(head + body)
         else:
@@ -373,31 +334,27 @@ class HttpConnection(PacedInput):
             # Without the view, asyncio makes one more copy of the part that it cannot send immediately.
             self.transport.write(memoryview(body))
         self._owner.grown(self)
-        self._output.when_written(partial(self._answered, request))
+        self._answered(request)
 
-    def write(self, chunks: Iterable[bytes], last: bool, blocks: Sequence[bytes] = ()) -> None:
+    def write(self, chunks: Iterable[bytes], last: bool) -> None:
         """Continue the streamed response with one write; each item becomes one HTTP chunk. See HttpChunks."""
         request = self._current
         if request is None or not self._streams or self.transport.is_closing():
             return
-        if blocks_bytes := sum(map(len, blocks)):
-            self._output.write_blocks(
-                blocks if request.version == "1.0" else (b"%x\r\n" % blocks_bytes, *blocks, b"\r\n")
-            )
         if request.version == "1.0":
             data = b"".join(chunks)
         else:
             data = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks if chunk)
             data += b"0\r\n\r\n" if last else b""
-        self._output.write(data)
-        self._snapshot_bytes = self._snapshot_bytes or blocks_bytes + len(data)
+        self.transport.write(data)
+        self._snapshot_bytes = self._snapshot_bytes or len(data)
         self._owner.grown(self)
-        if self._output.unsent_bytes > MAX_UNREAD_BYTES + self._snapshot_bytes:
+        if self.transport.get_write_buffer_size() > MAX_UNREAD_BYTES + self._snapshot_bytes:
             self.transport.abort()
         elif last:
             self._streams = False
             request.keep_alive = False  # Mesos closes after a stream
-            self._output.when_written(partial(self._answered, request))
+            self._answered(request)
 
     def _answered(self, request: Request) -> None:
         self._current = None
@@ -429,8 +386,6 @@ class HttpConnection(PacedInput):
 
     def _over(self) -> None:
         self._forget_deadline()
-        if self._output is not None:
-            self._output.discard()
         current, self._current = self._current, None
         self._streams = False
         if self._waiting and self._queue is not None:
@@ -454,11 +409,6 @@ def _takes_gzip(request: Request) -> bool:
         if name in ("gzip", "*") and not re.fullmatch(r"q=0(\.0*)?", quality):
             return True
     return False
-
-
-def _packed(body: bytes) -> bytes:
-    packer = zlib.compressobj(GZIP_LEVEL, wbits=31)
-    return packer.compress(body) + packer.flush()
 
 
 def _unpack(request: Request) -> bool:

@@ -13,13 +13,13 @@ from typing import Any
 
 from ....protocol.errors import ConfigError
 from ....protocol.ids import Address, Principal, local
-from ....protocol.messages.access import PauseTeam
 from ....protocol.messages.base import Message
 from ....protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
 from ....transport.zmq_sockets import limit_unsent
 from .accounts import Accounts
+from .cpu_time import exclude_collections
 from .driver_marks import save_first_packets
 from .fair_queue import FairQueue
 from .handshakes import Handshakes
@@ -31,11 +31,7 @@ BACKLOG = 1_024
 REVIEW_S = 2.0
 """Interval at which open connections are authenticated again, so that revoking a secret also ends its streams."""
 HANDSHAKE_TIMEOUT_S = 10.0
-ACCEPTS: Mapping[type[Message], Sender] = {
-    HttpResponse: Sender.PORT,
-    HttpChunks: Sender.PORT,
-    PauseTeam: Sender.KEY_HOLDER,
-}
+ACCEPTS: Mapping[type[Message], Sender] = {HttpResponse: Sender.PORT, HttpChunks: Sender.PORT}
 
 Authenticate = Callable[[Mapping[str, str], HttpConnection], Principal]
 """Returns the principal for a request's headers and connection; empty if credentials are missing or wrong."""
@@ -54,10 +50,7 @@ class HttpServer:
         self._exchanges = itertools.count(1)
         self._connections: dict[int, HttpConnection] = {}
         self._accounts = Accounts(self._count_closed)
-        self._turns = InputTurns(
-            lambda connection: self._accounts.principals.get(connection, ""),
-            lambda: queue is not None and queue.has_teams(),
-        )
+        self._turns = InputTurns(lambda connection: not self._accounts.principals.get(connection))
         #: The headers of each connection's latest authenticated request.
         self._credentials: dict[HttpConnection, Mapping[str, str]] = {}
         #: The latest Authorization header of each connection with its principal, valid until the next review.
@@ -80,6 +73,7 @@ class HttpServer:
     def start(self, outlet: Outlet) -> None:
         """Raises ConfigError when the address cannot be used."""
         self._outlet = outlet
+        exclude_collections()
         host, port = self._place
         if not host:
             return
@@ -127,15 +121,13 @@ class HttpServer:
             if connection is not None:
                 if not message.more:
                     del self._connections[message.exchange]
-                connection.respond(message.status, message.headers, message.body, message.more, message.blocks)
+                connection.respond(message.status, message.headers, message.body, message.more)
         elif isinstance(message, HttpChunks):
             connection = self._connections.get(message.exchange)
             if connection is not None:
                 if message.last:
                     del self._connections[message.exchange]
-                connection.write(message.chunks, message.last, message.blocks)
-        elif isinstance(message, PauseTeam) and self._queue is not None:
-            self._queue.pause(message.team, message.pause_us / 1e6)
+                connection.write(message.chunks, message.last)
 
     def on_flush(self) -> None:
         """Do nothing: responses are written immediately."""
@@ -181,8 +173,7 @@ class HttpServer:
             if header and principal:
                 self._verified_headers[connection] = (header, principal)
         if principal:
-            account = principal if self._queue is None else Principal(self._queue.account_of(principal))
-            self._accounts.assign(connection, account)
+            self._accounts.assign(connection, principal)
         return principal
 
     def grown(self, connection: HttpConnection) -> None:

@@ -98,7 +98,6 @@ class _Query:
         self.request = request
         self.number = number
         self.since_us = since_us
-        self.team = request.team or request.principal
 
 
 class HistoryPort:
@@ -129,7 +128,6 @@ class HistoryPort:
         self.unreplicated: dict[AgentId, tuple[int, int]] = {}
         self._queries: dict[tuple[Address, OperationId], _Query] = {}
         self._running: _Query | None = None
-        self._last_team = ""
         self._is_opening = self._is_writing = self._is_pruning = self._is_closed = False
         self._pulls = self._prune_at_us = 0
 
@@ -343,7 +341,7 @@ class HistoryPort:
         if key in self._queries:
             return  # a client repeats its query until it has an answer
         query = _Query(request, self._pulls + 1, self._outlet.now_us())
-        own = sum(one.team == query.team for one in self._queries.values())
+        own = sum(one.request.principal == request.principal for one in self._queries.values())
         if own >= MAX_QUERIES_PER_PRINCIPAL or len(self._queries) >= MAX_QUERIES:
             text = f"{len(self._queries)} history queries are in progress, {own} of them yours; ask again later"
             self._outlet.send(MASTER, HistoryRead(*key, reason="full", text=text))
@@ -353,8 +351,7 @@ class HistoryPort:
         self._serve_queries()
 
     def _serve_queries(self) -> None:
-        """Start the next query for which this store has caught up, and refuse those that have waited too long for that.
-        A team's query does not follow its last one while another team waits."""
+        """Start the next query for which this store has caught up, and refuse those that have waited too long."""
         now_us, ready = self._outlet.now_us(), list[_Query]()
         for key, query in list(self._queries.items()):
             current = sum(peer.caught_up >= query.number for peer in self._peers.values())
@@ -364,8 +361,7 @@ class HistoryPort:
                 why = self.problem or "it has not caught up with a majority of the masters; see `mesos-actor masters`"
                 self._answer(HistoryRead(*key, reason="unavailable", text=f"The history may be incomplete: {why}"))
         if ready and self._running is None:
-            self._running = query = min(ready, key=lambda one: one.team == self._last_team)
-            self._last_team = query.team
+            self._running = query = ready[0]
             self._database.run(True, partial(self._read, query.request, now_us), self._on_answer)
 
     def _on_answer(self, result: HistoryRead) -> None:

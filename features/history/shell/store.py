@@ -78,14 +78,8 @@ EXPIRED = {
     USAGE: f"day < :before_us / {DAY_US}",
 }
 """The condition of rows that are too old."""
-_TOP_ROLE = "substr(role, 1, instr(replace(role, ' ', '/') || '/', '/') - 1)"
-TEAM = f"CASE WHEN {_TOP_ROLE} IN ('', '*') THEN ' ' || principal ELSE {_TOP_ROLE} END"
-"""The team of a row: its first top-level role, or in the role `*` its principal. No role has a space."""
-ENDED = ((TASKS, "ended_us > 0"), (FRAMEWORKS, "ended_us > 0"), (USAGE, "true"))
-KINDS = (*ENDED, (TASKS, "ended_us <= 0"), (FRAMEWORKS, "ended_us <= 0"))
-"""The kinds of rows, as a table and a condition, in the order in which a team loses them."""
-CENSUS_PARTS = 20
-"""The teams' sizes are counted again, which reads every row, after one such part of them has been deleted."""
+EVICTABLE = {TASKS: "ended_us > 0", FRAMEWORKS: "ended_us > 0", USAGE: "true"}
+"""The condition of rows that a full store may delete, in the order in which it does."""
 
 
 class Cursor(NamedTuple):
@@ -114,9 +108,6 @@ class HistoryStore:
         """By the name of the other master."""
         self.id, self.position = self.cursors.pop("")
         self.size_bytes = self._size_bytes()
-        #: (team, index in KINDS) -> (its rows, their mean size in bytes), at the last census less the deletions since
-        self._census: dict[tuple[str, int], tuple[int, float]] = {}
-        self._census_left_bytes = 0.0
 
     def _create(self, table: Table) -> None:
         """Create the table, and add the columns of fields that are newer than the file."""
@@ -174,47 +165,13 @@ class HistoryStore:
         return msgspec.json.decode(text, type=tuple[table.row, ...]), last  # type: ignore[name-defined]
 
     def prune(self, before_us: int, max_bytes: int) -> int:
-        """Delete some rows that are older than `before_us`, or else, above `max_bytes`, the oldest rows of the team
-        that has most, in the order of `KINDS`. A team that is alone keeps what has not ended. Returns the number of
-        deleted rows."""
+        """Delete some rows that are older than `before_us`, or else, above `max_bytes`, the oldest of `EVICTABLE`.
+        Returns the number of deleted rows."""
         deleted = sum(self._delete(table, where, {"before_us": before_us}) for table, where in EXPIRED.items())
         if not deleted and self._size_bytes() > max_bytes:
-            deleted = self._evict(max_bytes)
+            deleted = next(filter(None, (self._delete(*one, {}, max_bytes) for one in EVICTABLE.items())), 0)
         self.size_bytes = self._size_bytes()
         return deleted
-
-    def _evict(self, max_bytes: int) -> int:
-        """Delete the oldest rows of the largest team. Returns their number: 0 only if none may be deleted."""
-        if self._census_left_bytes <= 0 or not self._census:
-            self._take_census()
-        sizes: dict[str, float] = {}
-        for (team, _), (rows, row_bytes) in self._census.items():
-            sizes[team] = sizes.get(team, 0) + rows * row_bytes
-        if not sizes:
-            return 0
-        team = max(sizes, key=sizes.__getitem__)
-        kind = min(kind for owner, kind in self._census if owner == team)
-        if len(sizes) == 1 and kind >= len(ENDED):
-            self._census = {}
-            return 0
-        table, where = KINDS[kind]
-        deleted = self._delete(table, f"{where} AND {TEAM} = :team", {"team": team}, max_bytes)
-        rows, row_bytes = self._census[team, kind]
-        self._census[team, kind] = rows - deleted, row_bytes
-        self._census_left_bytes = self._census_left_bytes - deleted * row_bytes if 0 < deleted < rows else 0
-        return deleted or self._evict(max_bytes)  # the census was out of date
-
-    def _take_census(self) -> None:
-        self._census = {}
-        for kind, (table, where) in enumerate(KINDS):
-            stored = (*table.fields, *table.fields[: len(table.key)])  # the key is also in an index
-            texts = (f"length(CAST({one.name} AS BLOB))" for one in stored if not is_integer(one.type))
-            size = " + ".join((str(4 * len(table.fields)), *texts))
-            teams = f"SELECT {TEAM} AS team, count(*) AS n, avg({size}) AS size FROM {table.name} WHERE {where}"
-            query = f"SELECT json_group_array(json_array(team, n, size)) FROM ({teams} GROUP BY 1)"
-            for team, rows, row_bytes in msgspec.json.decode(self._db.execute(query).fetchone()[0]):
-                self._census[team, kind] = rows, row_bytes
-        self._census_left_bytes = sum(rows * row_bytes for rows, row_bytes in self._census.values()) / CENSUS_PARTS
 
     def _delete(self, table: Table, where: str, values: Mapping[str, object], max_bytes: int = 0) -> int:
         limit = min(PRUNE_ROWS, 1 + max_bytes // 10_000) if max_bytes else PRUNE_ROWS  # a few per cent of a full store

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+from msgspec import Raw
+from msgspec.json import encode
+
 from ....actors.actor import SECOND_US, Context
 from ....protocol.ids import node_of
 from ....protocol.messages.http import HttpRequest
 from ....protocol.resources.bundle import total
 from ....protocol.resources.operations import redacted
-from ...gateway.pieces import Pieces, encode, json_list, json_object
+from ...gateway.answers import only_reading
 from ...gateway.routes import query_of
-from ...gateway.sliced_reads import SlicedReads
 from ..conversion.domains import domain_field
 from ..conversion.terms import AGENT_CAPABILITIES, is_multi_role
 from ..conversion.translation import Json
 from ..master.endpoint_json import attributes_json, by_role, full, resources_json, task_json
-from ..master.process_endpoints import VERSION, answer_json, answer_large_json
+from ..master.message_parts import json_list
+from ..master.process_endpoints import VERSION, answer_json
 from .measurements import Measurements, container_status
 from .view import AgentView, ExecutorView, FrameworkView
 
@@ -22,16 +25,16 @@ from .view import AgentView, ExecutorView, FrameworkView
 class AgentEndpoints:
     """Answers with Mesos' fields in Mesos' order."""
 
-    def __init__(self, view: AgentView, measurements: Measurements, sliced: SlicedReads) -> None:
-        self._sliced = sliced
+    def __init__(self, view: AgentView, measurements: Measurements) -> None:
         self._view = view
         self._measurements = measurements
 
     def state(self, ctx: Context, request: HttpRequest) -> None:
         """Answer `/state`. Raises CallError."""
-        answer_large_json(ctx, request, self._sliced, self._state)
+        with only_reading():
+            answer_json(ctx, request, self._state(request))
 
-    def _state(self, request: HttpRequest) -> Pieces:
+    def _state(self, request: HttpRequest) -> bytes:
         view, settings = self._view, self._view.settings
         frameworks = view.frameworks(request.principal)
         allocated = total([one.resources for one in view.running()])
@@ -61,9 +64,9 @@ class AgentEndpoints:
         found["flags"] = view.flags(request)
         found["frameworks"] = json_list(self._framework(one) for one in frameworks if one.is_active)
         found["completed_frameworks"] = json_list(self._framework(one) for one in frameworks if not one.is_active)
-        return json_object(found)
+        return encode(found)
 
-    def _framework(self, framework: FrameworkView) -> Pieces:
+    def _framework(self, framework: FrameworkView) -> bytes:
         info = framework.info
         found = {
             "id": framework.framework_id,
@@ -76,10 +79,10 @@ class AgentEndpoints:
             "executors": json_list(self._executor(one) for one in framework.executors if one.is_running),
             "completed_executors": json_list(self._executor(one) for one in framework.executors if not one.is_running),
         }
-        return json_object(found)
+        return encode(found)
 
-    def _executor(self, executor: ExecutorView) -> Pieces:
-        def tasks(*lists: str) -> Pieces:
+    def _executor(self, executor: ExecutorView) -> bytes:
+        def tasks(*lists: str) -> Raw:
             return json_list(
                 encode(task_json(row, self._view.address)) for name in lists for row in executor.tasks[name]
             )
@@ -97,7 +100,7 @@ class AgentEndpoints:
             "queued_tasks": tasks("queued"),
             "completed_tasks": tasks("completed", "terminated"),
         }
-        return json_object(found)
+        return encode(found)
 
     def containers(self, ctx: Context, request: HttpRequest, with_status: bool = True) -> None:
         """Answer `/containers`, or without `with_status` `/monitor/statistics`. Raises CallError."""

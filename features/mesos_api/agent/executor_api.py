@@ -6,9 +6,7 @@ after the update is on disk, because pymesos never repeats an update. Source: Me
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable
-from typing import Any
 
 from ....actors.actor import SECOND_US, Context
 from ....actors.agent_parts.executors import Executors
@@ -26,7 +24,7 @@ from ...gateway.errors import CallError
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, records
 from ..encoding.media_types import READERS, accepted_kind, check_post
-from .event_backlog import EventBacklog
+from .event_backlog import BacklogTotal, EventBacklog
 from .executor_events import events_of, status_of
 from .view import AgentView
 
@@ -86,7 +84,7 @@ class ExecutorApi:
         self._executors = executors
         self._subscriptions: dict[int, Subscription] = {}
         self._by_container: dict[ContainerId, Subscription] = {}
-        self._waiting_bytes: Counter[str] = Counter()
+        self.backlog_total = BacklogTotal()
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
         """Carry out one call. Raises CallError."""
@@ -147,7 +145,7 @@ class ExecutorApi:
             self._close(ctx, replaced)
         if not self._subscriptions:
             ctx.set_timer(HEARTBEAT_TIMER, HEARTBEAT_US)
-        backlog = self.new_backlog(executor)
+        backlog = EventBacklog[Json](self.backlog_total)
         subscription = Subscription(request.exchange, media_type, executor, self._view.agent_info(), backlog)
         self._subscriptions[request.exchange] = self._by_container[executor.container_id] = subscription
         ctx.send(HTTP, HttpResponse(request.exchange, 200, (("Content-Type", media_type),), more=True))
@@ -156,11 +154,6 @@ class ExecutorApi:
         else:
             executor.address, executor.channel = subscription.address, subscription.send
             self._executors.connect(ctx, executor, tasks, updates)
-
-    def new_backlog(self, executor: Executor) -> EventBacklog[Any]:
-        """Return an empty backlog. Among several teams, it shares its bound with those of the executor's team."""
-        access, name = self._view.workload.access, EXECUTOR_PRINCIPAL + executor.container_id
-        return EventBacklog(self._waiting_bytes, lambda: access.home_of(name) if access.has_rivals else name)
 
     def _close(self, ctx: Context, subscription: Subscription) -> None:
         ctx.send(HTTP, HttpChunks(subscription.exchange, last=True))

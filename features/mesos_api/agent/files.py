@@ -11,6 +11,7 @@ import stat
 from collections.abc import Callable
 from urllib.parse import quote
 
+from msgspec.json import encode
 from msgspec.structs import replace
 
 from ....actors.actor import Context, handles
@@ -22,7 +23,6 @@ from ....protocol.messages.listings import DirectoryEntry
 from ....protocol.senders import Sender
 from ...gateway.answers import HTTP, STATUS_TEXTS, refuse
 from ...gateway.errors import CallError
-from ...gateway.pieces import encode
 from ...gateway.routes import query_of
 from ..conversion.translation import Json
 from ..master.process_endpoints import answer_json

@@ -27,7 +27,6 @@ from ....protocol.messages.values import Status
 from ....protocol.senders import Sender
 from ...gateway.answers import WrongMethod, answer
 from ...gateway.errors import CallError
-from ...gateway.slice_turns import SLICE_COST, SliceTurns
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, write_protobuf
 from ..master.operator_messages import framework_info
@@ -44,9 +43,9 @@ PEER = re.compile(r"(executor[\w()-]{0,100})@[\w.:\[\]-]{1,255}:([0-9]{1,5})", r
 RECONNECT_TIMER = "reconnect-executor:"
 RECONNECT_US = 500_000
 """Pause before each attempt to reconnect. Attempts end with the executor's registration timeout."""
-SLICE_TIMER = "driver-slice"
-SLICE_BYTES = SLICE_COST
-"""How much is encoded in one turn. The unit of cost is one byte of protobuf."""
+SLICE_TIMER = "driver-slice:"
+SLICE_BYTES, SLICE_GAP_US = 48 << 10, 1_000
+"""How much is encoded at once, and the pause before a driver's next slice."""
 CONNECTED = Address("/libprocess:driver")
 """The `address` of a connected executor, whose messages go through its `channel`."""
 
@@ -60,7 +59,7 @@ class NativeExecutors:
         self._api = api
         self._peers: dict[ContainerId, str] = {}
         #: driver -> the kinds and bodies of its unsent messages
-        self._turns = SliceTurns[EventBacklog[tuple[str, Json]]](SLICE_TIMER, self._send_slice)
+        self._backlogs: dict[str, EventBacklog[tuple[str, Json]]] = {}
         #: the time of the latest turn, and the bytes that were encoded in it
         self._sent = 0, 0
 
@@ -99,7 +98,7 @@ class NativeExecutors:
             message = FromExecutor(framework_id, self._view.agent_id, executor_id, sent["data"])
             self._executors.on_from_executor(ctx, executor, message)
         peer = self._peers[executor.container_id]
-        if (backlog := self._turns.waiting.get(peer)) is not None and backlog.is_overrun:
+        if (backlog := self._backlogs.get(peer)) is not None and backlog.is_overrun:
             self._disconnect(ctx, peer)
 
     def _register(self, ctx: Context, executor: Executor, peer: str, sent: Json, is_first: bool) -> None:
@@ -150,8 +149,8 @@ class NativeExecutors:
 
     def _post(self, ctx: Context, executor: Executor, peer: str, kind: str, body: Json) -> None:
         """Send a message now, or in a later turn if the driver has had a slice. Each task repeats its executor's and
-        its framework's info, so encoding all at once could stop the agent."""
-        if (backlog := self._turns.waiting.get(peer)) is not None:
+        its framework's info, so encoding all at once could exhaust the agent's memory."""
+        if (backlog := self._backlogs.get(peer)) is not None:
             if kind == "FrameworkToExecutor" and backlog.is_full:
                 name = executor.info.executor_id
                 ctx.warn("executor_message_dropped", executor=name, framework=executor.framework_id)
@@ -161,8 +160,8 @@ class NativeExecutors:
         sent_bytes = self._sent[1] if self._sent[0] == ctx.now_us else 0
         self._sent = ctx.now_us, sent_bytes + self._encode(ctx, peer, kind, body)
         if kind == "RunTask" and self._sent[1] >= SLICE_BYTES:
-            self._turns.waiting[peer] = self._api.new_backlog(executor)
-            self._turns.on_added(ctx, peer)
+            self._backlogs[peer] = EventBacklog(self._api.backlog_total)
+            ctx.set_timer(SLICE_TIMER + peer, SLICE_GAP_US)
 
     def _encode(self, ctx: Context, peer: str, kind: str, body: Json) -> int:
         name, sender = f"mesos.internal.{kind}Message", f"slave(1)@{self._view.settings.http_endpoint}"
@@ -171,19 +170,19 @@ class NativeExecutors:
         return len(data)
 
     @timer(SLICE_TIMER)
-    def on_slice_timer(self, ctx: Context, _rest: str) -> None:
-        self._turns.on_timer(ctx)
-
-    def _send_slice(self, ctx: Context, peer: str) -> None:
-        backlog, size_bytes = self._turns.waiting[peer], 0
+    def send_slice(self, ctx: Context, peer: str) -> None:
+        """Send the next messages of the driver's backlog, if it still has one."""
+        backlog, size_bytes = self._backlogs.get(peer), 0
         while backlog and size_bytes < SLICE_BYTES:
             size_bytes += self._encode(ctx, peer, *backlog.take())
-        if not backlog:
-            del self._turns.waiting[peer]
+        if backlog:
+            ctx.set_timer(SLICE_TIMER + peer, SLICE_GAP_US)
+        else:
+            self._drop_backlog(peer)
 
     def _drop_backlog(self, peer: str) -> None:
-        if peer in self._turns.waiting:
-            self._turns.waiting.pop(peer).clear()
+        if peer in self._backlogs:
+            self._backlogs.pop(peer).clear()
 
     @handles(PeerGone, sender=Sender.PORT)
     def on_peer_gone(self, ctx: Context, _sender: Address, gone: PeerGone) -> None:

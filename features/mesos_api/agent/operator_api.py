@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -11,9 +10,8 @@ from ....actors.actor import Context
 from ....actors.metrics.series import mesos_named
 from ....protocol.messages.http import HttpRequest
 from ....protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
-from ...gateway.answers import JSON, STATUS_TEXTS, answer_data
+from ...gateway.answers import JSON, STATUS_TEXTS, answer_data, only_reading
 from ...gateway.errors import CallError
-from ...gateway.sliced_reads import SlicedReads
 from ..conversion.operations import operations_message
 from ..conversion.translation import Json
 from ..encoding.media_types import PROTOBUF, READERS, WRITERS, accepted_kind, check_post
@@ -33,11 +31,8 @@ NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"
 class AgentOperatorApi:
     """Decodes calls, and passes each to the part that answers it."""
 
-    def __init__(
-        self, view: AgentView, files: Files, measurements: Measurements, nested: NestedContainers, sliced: SlicedReads
-    ) -> None:
+    def __init__(self, view: AgentView, files: Files, measurements: Measurements, nested: NestedContainers) -> None:
         self._view = view
-        self._sliced = sliced
         self._measurements = measurements
         self._nested = nested
         self._reads: dict[str, Callable[[HttpRequest], Json]] = {
@@ -90,8 +85,9 @@ class AgentOperatorApi:
         if kind in self._reads:
             reply(ctx, self._reads[kind](request))
         elif kind in STATE_CALLS:
-            build = partial(state_response, self._view, PartWriter(media_type), kind, request.principal)
-            self._sliced.answer(ctx, request, build, media_type)
+            with only_reading():
+                data = state_response(self._view, PartWriter(media_type), kind, request.principal)
+            answer_data(ctx, request, data, media_type)
         elif kind in self._deferred:
             self._deferred[kind](ctx, request, payload, reply)
         elif kind.endswith("_RESOURCE_PROVIDER_CONFIG"):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ....protocol.ids import Principal
-from ...gateway.pieces import Pieces
 from ..conversion.translation import Json
 from ..master.message_parts import PartWriter
 from ..master.operator_messages import framework_info, plain, task_message
@@ -16,7 +15,7 @@ TASK_LISTS = ("pending", "queued", "launched", "terminated", "completed")
 GETS = "agent.Response.Get"
 
 
-def state_response(view: AgentView, writer: PartWriter, kind: str, reader: Principal) -> Pieces:
+def state_response(view: AgentView, writer: PartWriter, kind: str, reader: Principal) -> bytes:
     """Return the Response to one of STATE_CALLS, with what `reader` may see now."""
     if kind == "GET_TASKS":
         result = _tasks(writer, view.executors(reader), view.address)
@@ -34,11 +33,11 @@ def executor_ids(executor: ExecutorView) -> Json:
     return {"framework_id": {"value": executor.framework_id}, "executor_id": {"value": executor.executor_id}}
 
 
-def _tasks(writer: PartWriter, executors: list[ExecutorView], address: str) -> Pieces:
+def _tasks(writer: PartWriter, executors: list[ExecutorView], address: str) -> bytes:
     def written(name: str) -> Iterable[bytes]:
         return (writer.write("Task", task_message(row, address)) for one in executors for row in one.tasks[name])
 
-    return writer.lists(f"{GETS}Tasks", {f"{name}_tasks": written(name) for name in TASK_LISTS})
+    return writer.joined(f"{GETS}Tasks", {f"{name}_tasks": written(name) for name in TASK_LISTS})
 
 
 def _executor(one: ExecutorView) -> Json:
@@ -46,23 +45,23 @@ def _executor(one: ExecutorView) -> Json:
     return {"executor_info": {**executor_ids(one), **kind, "resources": plain(one.own_resources, one.role)}}
 
 
-def _executors(writer: PartWriter, executors: list[ExecutorView]) -> Pieces:
+def _executors(writer: PartWriter, executors: list[ExecutorView]) -> bytes:
     def written(is_running: bool) -> Iterable[bytes]:
         found = (one for one in executors if one.is_running == is_running)
         return (writer.write(f"{GETS}Executors.Executor", _executor(one)) for one in found)
 
-    return writer.lists(f"{GETS}Executors", {"executors": written(True), "completed_executors": written(False)})
+    return writer.joined(f"{GETS}Executors", {"executors": written(True), "completed_executors": written(False)})
 
 
-def _frameworks(writer: PartWriter, frameworks: list[FrameworkView]) -> Pieces:
+def _frameworks(writer: PartWriter, frameworks: list[FrameworkView]) -> bytes:
     def written(is_active: bool) -> Iterable[bytes]:
         infos = (framework_info(one.framework_id, one.info) for one in frameworks if one.is_active == is_active)
         return (writer.write(f"{GETS}Frameworks.Framework", {"framework_info": info}) for info in infos)
 
-    return writer.lists(f"{GETS}Frameworks", {"frameworks": written(True), "completed_frameworks": written(False)})
+    return writer.joined(f"{GETS}Frameworks", {"frameworks": written(True), "completed_frameworks": written(False)})
 
 
-def _state(writer: PartWriter, frameworks: list[FrameworkView], address: str) -> Pieces:
+def _state(writer: PartWriter, frameworks: list[FrameworkView], address: str) -> bytes:
     executors = [executor for framework in frameworks for executor in framework.executors]
     parts = {
         "get_tasks": _tasks(writer, executors, address),

@@ -15,7 +15,7 @@ from ....protocol.resources.bundle import Resources
 from ....protocol.resources.entry import summed
 from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ...gateway.mirroring.mirror_events import Transition
-from ...gateway.mirroring.mirrored_state import ALLOCATED, Holder, MirroredFramework
+from ...gateway.mirroring.mirrored_state import Holder, MirroredFramework
 from .translation import REASONS
 
 MESOS_VERSION = "1.11.0"
@@ -118,8 +118,6 @@ def transitions(history: Sequence[Transition]) -> list[Transition]:
 
 def used_by(holder: Holder) -> Resources:
     """Return the total resources of the holder's tasks and executors."""
-    if ALLOCATED in holder.made:
-        return _sum(list(holder.allocated().values()))
     used = [task.resources for task in holder.tasks.values() if task.state not in TERMINAL]
     return _sum(used + [executor.resources for executor in holder.executors.values()])
 

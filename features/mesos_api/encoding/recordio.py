@@ -14,11 +14,6 @@ def record(data: bytes) -> bytes:
     return b"%d\n%b" % (len(data), data)
 
 
-def record_head(size_bytes: int) -> bytes:
-    """What precedes the data of a record."""
-    return b"%d\n" % size_bytes
-
-
 class RecordReader:
     """An incremental decoder of RecordIO that refuses records longer than `max_bytes`."""
 

@@ -24,8 +24,7 @@ from ...gateway.mirroring.mirrored_state import MirroredState
 from ..conversion.terms import is_listed
 
 MAX_ROLES = 1_000
-"""Limit on the roles whose ended tasks are counted separately. Among several teams, a top-level role gets half of
-what the others leave."""
+"""Limit on the roles whose ended tasks are counted separately."""
 OTHER_ROLES = "/other"
 """The label of all further roles. No role can have this name."""
 AGENT_STATES = ("ready", "not-ready", "cordoned", "disconnected", "recovering", "unreachable", "gone")
@@ -38,30 +37,23 @@ class ClusterSeries:
 
     def __init__(self) -> None:
         self._ended: dict[str, Counter[str]] = {}
-        #: top-level role -> the number of its roles in `_ended`
-        self._places = Counter[str]()
         self._starts = Histogram()
 
-    def take(self, events: Iterable[Event], is_shared: bool) -> None:
-        """Count the starts and ends of tasks. `is_shared`: the cluster has several teams."""
+    def take(self, events: Iterable[Event]) -> None:
+        """Count the starts and ends of tasks."""
         for event in events:
             if isinstance(event, TaskAdded):
-                self._ends_of(event.task.role, is_shared)
+                self._ends_of(event.task.role)
             elif isinstance(event, TaskUpdated):
                 time_us, state, _, _ = event.transition
                 if state in TERMINAL:
-                    self._ends_of(event.task.role, is_shared)[state] += 1
+                    self._ends_of(event.task.role)[state] += 1
                 elif state == TaskState.RUNNING and time_us == _started_us(event.task):
                     self._starts.add(max(0, time_us - event.task.history[0][0]) / SECOND_US)
 
-    def _ends_of(self, role: str, is_shared: bool) -> Counter[str]:
+    def _ends_of(self, role: str) -> Counter[str]:
         if role not in self._ended:
-            top = role.partition("/")[0]
-            has_room = len(self._ended) + (self._places[top] if is_shared else 0) < MAX_ROLES
-            if has_room:
-                self._places[top] += 1
-            else:
-                role = OTHER_ROLES
+            role = role if len(self._ended) < MAX_ROLES else OTHER_ROLES
             self._ended.setdefault(role, Counter(dict.fromkeys(COMMON_ENDS, 0)))
         return self._ended[role]
 

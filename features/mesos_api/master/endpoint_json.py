@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 import msgspec
+from msgspec.json import encode
 
 from ....actors.actor import SECOND_US
 from ....protocol.ids import Principal
@@ -20,7 +21,6 @@ from ....protocol.resources.bundle import MILLI, Attributes, Resource, Resources
 from ....protocol.resources.entry import json_of
 from ...gateway.mirroring.mirror import Mirror
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ...gateway.pieces import Pieces, encode, json_list, json_object
 from ..conversion.discovery import discovery_json
 from ..conversion.domains import domain_field
 from ..conversion.network_infos import add_address
@@ -39,7 +39,7 @@ from ..conversion.terms import (
     used_by,
 )
 from .host_json import cordon_fields
-from .message_parts import KeptTexts
+from .message_parts import KeptTexts, json_list
 
 Json = dict[str, Any]
 
@@ -247,7 +247,7 @@ class EndpointJson:
         """Encode a task."""
         return self.tasks.text(row.number, row)
 
-    def framework(self, framework: MirroredFramework, reader: Principal) -> Pieces:
+    def framework(self, framework: MirroredFramework, reader: Principal) -> bytes:
         """Encode a framework for `/state`, as `reader` may see it."""
         row, used, offered = framework.row, used_by(framework), offered_by(framework)
         summary = framework_summary(framework, used, offered)
@@ -275,7 +275,7 @@ class EndpointJson:
         }
         if row.info.labels:
             summary["labels"] = labels_json(row.info.labels)
-        return json_object(summary)
+        return encode(summary)
 
 
 def labels_json(labels: Mapping[str, str]) -> list[Json]:

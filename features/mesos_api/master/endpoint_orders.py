@@ -8,12 +8,13 @@ from __future__ import annotations
 from functools import partial
 from urllib.parse import parse_qsl
 
+from msgspec.json import encode
+
 from ....actors.actor import Context
 from ....protocol.messages.http import HttpRequest
 from ....protocol.resources.bundle import MILLI
 from ...gateway.answers import JSON, WrongMethod
 from ...gateway.errors import CallError
-from ...gateway.pieces import encode
 from ...gateway.routes import READWRITE, Route
 from ..conversion.translation import Json
 from ..encoding.media_types import READERS

@@ -10,6 +10,8 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from msgspec.json import encode
+
 from ....actors.actor import Context
 from ....actors.sharing.consumption import consumption
 from ....protocol.ids import AgentId
@@ -18,12 +20,10 @@ from ....protocol.messages.quotas import Quota
 from ....protocol.messages.watching import TaskRow
 from ....protocol.resources import ranges
 from ....protocol.resources.bundle import MILLI, Resources
-from ...gateway.answers import answer
+from ...gateway.answers import answer, only_reading
 from ...gateway.errors import CallError
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ...gateway.pieces import Pieces, batches, encode, json_list, json_object
 from ...gateway.routes import READONLY, READWRITE, Route, query_of
-from ...gateway.sliced_reads import SlicedReads
 from ..conversion.terms import (
     RECOVERING,
     is_active,
@@ -42,9 +42,10 @@ from .endpoint_json import (
 )
 from .facts import Facts
 from .host_json import cluster_status_json
+from .message_parts import json_list
 from .metrics import FAMILIES
 from .operator_reads import held_by_role, roles_of, weight_of
-from .process_endpoints import VERSION, ProcessEndpoints, answer_json, answer_large_json
+from .process_endpoints import VERSION, ProcessEndpoints, answer_json
 from .quota_calls import numbers
 
 TASK_LIMIT = 100
@@ -54,8 +55,7 @@ TASK_LIMIT = 100
 class Endpoints:
     """Routes and handlers of the read-only endpoints."""
 
-    def __init__(self, facts: Facts, sliced: SlicedReads) -> None:
-        self._sliced = sliced
+    def __init__(self, facts: Facts) -> None:
         self._facts = facts
         self._json = EndpointJson(facts.mirror)
         self.routes = {
@@ -73,12 +73,13 @@ class Endpoints:
             **{f"/files/{name}": Route(_no_file, of_master=False) for name in ("browse", "read", "download")},
         }
 
-    def _large(self, build: Callable[[HttpRequest], Pieces]) -> Route:
-        """The route of an endpoint whose answer grows with the cluster. `build` must be a generator function."""
+    def _large(self, build: Callable[[HttpRequest], bytes]) -> Route:
+        """The route of an endpoint whose answer grows with the cluster."""
 
         def do(ctx: Context, request: HttpRequest) -> None:
             self._facts.check_known()
-            answer_large_json(ctx, request, self._sliced, build)
+            with only_reading():
+                answer_json(ctx, request, build(request))
 
         return Route(do)
 
@@ -118,9 +119,9 @@ class Endpoints:
         self._facts.check_known()
         answer_json(ctx, request, encode(cluster_status_json(self._facts.state)))
 
-    def _state(self, request: HttpRequest) -> Pieces:
-        yield from self._json.tasks.keep(self._facts.state.tasks)
-        yield from self._json.offers.keep(self._facts.state.offers)
+    def _state(self, request: HttpRequest) -> bytes:
+        self._json.tasks.keep(self._facts.state.tasks)
+        self._json.offers.keep(self._facts.state.offers)
         agents, (frameworks, completed) = self._agents(), self._known_frameworks()
         master, version = self._facts.master(request.here), VERSION
         active = self._census()["active"]
@@ -147,9 +148,9 @@ class Endpoints:
             "orphan_tasks": (),
             "unregistered_frameworks": (),
         }
-        yield from json_object(about | found)
+        return encode(about | found)
 
-    def _state_summary(self, request: HttpRequest) -> Pieces:
+    def _state_summary(self, request: HttpRequest) -> bytes:
         frameworks, _ = self._known_frameworks()
         on_agents: dict[str, set[str]] = {}
         with_agents: dict[str, set[AgentId]] = {}
@@ -177,42 +178,35 @@ class Endpoints:
         )
         hostname = self._facts.master(request.here)["hostname"]
         found = {"hostname": hostname, "slaves": json_list(slaves), "frameworks": json_list(map(encode, summaries))}
-        yield from json_object(found)
+        return encode(found)
 
-    def _slaves(self, request: HttpRequest) -> Pieces:
+    def _slaves(self, request: HttpRequest) -> bytes:
         wanted = query_of(request).get("slave_id")
         agents = [agent for agent in self._agents() if wanted in (None, agent.row.agent_id)]
         recovered = [one for one in self._recovered() if wanted in (None, one["id"])]
         found = {"slaves": json_list(map(agent_in_full, agents)), "recovered_slaves": recovered}
-        yield from json_object(found)
+        return encode(found)
 
-    def _frameworks(self, request: HttpRequest) -> Pieces:
+    def _frameworks(self, request: HttpRequest) -> bytes:
         frameworks, completed = self._known_frameworks(query_of(request).get("framework_id"))
         found = {
             "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
             "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
             "unregistered_frameworks": (),
         }
-        yield from json_object(found)
+        return encode(found)
 
-    def _tasks(self, request: HttpRequest) -> Pieces:
+    def _tasks(self, request: HttpRequest) -> bytes:
         query = query_of(request)
         framework_id, task_id = query.get("framework_id"), query.get("task_id")
-        rows: list[TaskRow] = []
-        times_us: list[int] = []
-        for batch, cost in batches(list(self._facts.state.tasks.values())):
-            found = [
-                row for row in batch if framework_id in (None, row.framework_id) and task_id in (None, row.task_id)
-            ]
-            rows += found
-            times_us += map(_first_status_us, found)
-            yield cost
-        order = sorted(range(len(rows)), key=times_us.__getitem__, reverse=query.get("order") != "asc")
+        tasks = self._facts.state.tasks.values()
+        rows = [row for row in tasks if framework_id in (None, row.framework_id) and task_id in (None, row.task_id)]
+        rows.sort(key=_first_status_us, reverse=query.get("order") != "asc")
         limit, offset = _number(query.get("limit"), TASK_LIMIT), max(0, _number(query.get("offset"), 0))
-        shown = order[offset : offset + limit] if limit >= 0 else order[offset:]
-        yield from json_object({"tasks": json_list(self._json.task(rows[at]) for at in shown)})
+        shown = rows[offset : offset + limit] if limit >= 0 else rows[offset:]
+        return encode({"tasks": json_list(map(self._json.task, shown))})
 
-    def _roles(self, request: HttpRequest) -> Pieces:
+    def _roles(self, request: HttpRequest) -> bytes:
         state = self._facts.state
         held, reserved = held_by_role(state), _reserved(agent.row.total for agent in self._agents())
         none = (Resources(), Resources())
@@ -234,7 +228,7 @@ class Endpoints:
                     "frameworks": frameworks,
                 }
             )
-        yield encode({"roles": found})
+        return encode({"roles": found})
 
 
 def _no_file(ctx: Context, request: HttpRequest) -> None:

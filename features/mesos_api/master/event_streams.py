@@ -1,14 +1,9 @@
-"""Event streams of the operator API (SUBSCRIBE). Each event is encoded once for all subscribers that see the same.
-
-Among several teams, events are encoded in slices, for which the teams of the streams take turns.
-"""
+"""Event streams of the operator API (SUBSCRIBE). Each event is encoded once for all subscribers that see the same."""
 
 from __future__ import annotations
 
-import math
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from ....actors.access.client_changes import restricted_agent
 from ....actors.actor import SECOND_US, Context
@@ -28,11 +23,8 @@ from ...gateway.mirroring.mirror_events import (
     TaskUpdated,
 )
 from ...gateway.mirroring.mirrored_state import MirroredAgent
-from ...gateway.pieces import Pieces, gathered
-from ...gateway.slice_turns import SLICE_COST, SliceTurns
 from ..conversion.translation import Json
 from ..encoding.codec import record
-from ..encoding.recordio import record_head
 from .message_parts import PartWriter
 from .operator_messages import (
     agent_message,
@@ -46,36 +38,8 @@ from .operator_messages import (
 HEARTBEAT_US = 15 * SECOND_US
 """The longest time between two events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
 MAX_STREAMS = 1_000
-"""At this limit a new stream closes the oldest stream of the team that has most (Mesos closes the oldest of
+"""At this limit a new stream closes the oldest stream of the principal that has most (Mesos closes the oldest of
 all: --max_operator_event_stream_subscribers)."""
-MAX_TEAM_STREAMS = 50
-"""Among several teams, at this limit a team's new stream closes its oldest. Each stream costs a write for each event,
-for which no team is paused."""
-MAX_HELD_BYTES = 16 << 20
-"""A stream ends if more events arrive while its first record is encoded."""
-MAX_LAG_US = 10 * SECOND_US
-"""A stream ends if an event has waited this long for its slice. The feed does not wait instead, because the mirror
-would then fall behind for all teams."""
-WRITES_PER_ENCODING = 20
-"""Writing a record to this many streams costs as much as encoding it."""
-EVERYTHING = ""
-"""In place of a team: the readers that see all teams."""
-SLICE_TIMER = "event-slice"
-
-
-class _Batch(NamedTuple):
-    """The unsent events of one response of the leader, for streams with the same reader and media type."""
-
-    time_us: int
-    reader: str | None
-    exchanges: list[int]
-    events: deque[Event]
-
-
-class _Held:
-    def __init__(self) -> None:
-        self.records: list[bytes] = []
-        self.size_bytes = 0
 
 
 class EventStreams:
@@ -85,59 +49,28 @@ class EventStreams:
         self._mirror = mirror
         self._principals: dict[int, str] = {}
         self._access_digest = ""
-        #: The records that wait for their stream's first one.
-        self._held: dict[int, _Held] = {}
-        self._turns = SliceTurns[deque[_Batch]](SLICE_TIMER, self._slice)
         self.open: dict[int, PartWriter] = {}
         """The encoder of each open stream, by exchange, oldest first."""
 
-    def begin(self, ctx: Context, exchange: int, principal: str, writer: PartWriter, state: Pieces) -> Pieces:
-        """Open a stream, and return its first record. `state` is the GetState to which later events apply. They are
-        held until `send_first`."""
-        if team := self._mirror.access.timed_team(principal):
-            own = [one for one, name in self._principals.items() if self._mirror.access.timed_team(name) == team]
-            if len(own) >= MAX_TEAM_STREAMS:
-                self._end(ctx, own[0])
+    def begin(self, ctx: Context, exchange: int, principal: str, writer: PartWriter, state: bytes) -> None:
+        """Open a stream. `state` is the encoded GetState to which later events apply."""
         if len(self.open) >= MAX_STREAMS:
-            teams = {one: self._mirror.access.home_of(name) for one, name in self._principals.items()}
-            ((largest, _),) = Counter(teams.values()).most_common(1)
-            self._end(ctx, next(one for one, home in teams.items() if home == largest))
+            ((largest, _),) = Counter(self._principals.values()).most_common(1)
+            self._end(ctx, next(one for one, name in self._principals.items() if name == largest))
         self._end_outdated(ctx)
-        self._principals[exchange] = principal
-        self._held[exchange] = _Held()
         if not self.open:
             ctx.set_timer("listeners", HEARTBEAT_US)
-        self.open[exchange] = writer
-        ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", writer.media_type),), more=True))
+        self.open[exchange], self._principals[exchange] = writer, principal
         subscribed = writer.joined(
             "master.Event.Subscribed", {"get_state": state}, heartbeat_interval_seconds=HEARTBEAT_US / SECOND_US
         )
-        return _record(writer.joined("master.Event", {"subscribed": subscribed}, type="SUBSCRIBED"))
-
-    def send_first(self, exchange: int, ctx: Context, first: bytes, blocks: tuple[bytes, ...]) -> None:
-        """Send the first record (whole or in blocks) and the held events, unless the stream has ended."""
-        if (held := self._held.pop(exchange, None)) is not None:
-            chunks = (first, record(_heartbeat(self.open[exchange])), *held.records)
-            ctx.send(HTTP, HttpChunks(exchange, tuple(filter(None, chunks)), blocks=blocks))
-
-    def fail(self, exchange: int, ctx: Context, error: Defect) -> None:
-        """End a stream for which a record could not be built. Its client subscribes again."""
-        log_defect(ctx, error)
-        self._end(ctx, exchange)
-
-    def _send(self, ctx: Context, exchange: int, records: tuple[bytes, ...]) -> None:
-        if (held := self._held.get(exchange)) is None:
-            ctx.send(HTTP, HttpChunks(exchange, records))
-            return
-        held.records += records
-        held.size_bytes += sum(map(len, records))
-        if held.size_bytes > MAX_HELD_BYTES:
-            self._end(ctx, exchange)
+        first = writer.joined("master.Event", {"subscribed": subscribed}, type="SUBSCRIBED")
+        ctx.send(HTTP, HttpResponse(exchange, 200, (("Content-Type", writer.media_type),), more=True))
+        ctx.send(HTTP, HttpChunks(exchange, (record(first), record(_heartbeat(writer)))))
 
     def gone(self, exchange: int) -> None:
         """Forget the stream of a client that has disconnected."""
         self.open.pop(exchange, None)
-        self._held.pop(exchange, None)
         self._principals.pop(exchange, None)
 
     def _end(self, ctx: Context, exchange: int) -> None:
@@ -148,7 +81,7 @@ class EventStreams:
     def heartbeat(self, ctx: Context, _rest: str) -> None:
         """Send HEARTBEAT on every stream."""
         for exchange, writer in list(self.open.items()):
-            self._send(ctx, exchange, (record(_heartbeat(writer)),))
+            ctx.send(HTTP, HttpChunks(exchange, (record(_heartbeat(writer)),)))
         if self.open:
             ctx.set_timer("listeners", HEARTBEAT_US)
 
@@ -168,53 +101,23 @@ class EventStreams:
             reader = None if access.sees_all(self._principals[exchange]) else self._principals[exchange]
             audiences.setdefault((writer.media_type, reader), []).append(exchange)
         for (_, reader), exchanges in audiences.items():
-            batch = _Batch(ctx.now_us, reader, exchanges, deque(one for one in events if self._is_visible(one, reader)))
-            if access.team_count < 2:
-                self._send_some(ctx, batch, math.inf)
-            elif batch.events:
-                self._enqueue(ctx, EVERYTHING if reader is None else access.home_of(reader), batch)
+            self._send(ctx, exchanges, reader, events)
 
-    def _enqueue(self, ctx: Context, team: str, batch: _Batch) -> None:
-        batches = self._turns.waiting.setdefault(team, deque())
-        batches.append(batch)
-        if len(batches) == 1:
-            self._slice(ctx, team)
-            self._turns.on_added(ctx, team)
-
-    @timer(SLICE_TIMER)
-    def on_slice_timer(self, ctx: Context, _rest: str) -> None:
-        self._turns.on_timer(ctx)
-
-    def _slice(self, ctx: Context, team: str) -> None:
-        batches, cost = self._turns.waiting[team], 0
-        while batches and cost < SLICE_COST:
-            if ctx.now_us - batches[0].time_us > MAX_LAG_US:
-                for exchange in filter(self.open.__contains__, batches[0].exchanges):
-                    self._end(ctx, exchange)
-            cost += self._send_some(ctx, batches[0], SLICE_COST - cost)
-            if not batches[0].events:
-                batches.popleft()
-        if not batches:
-            del self._turns.waiting[team]
-
-    def _send_some(self, ctx: Context, batch: _Batch, max_cost: float) -> int:
-        """Send the batch's first events until they have cost `max_cost`, and return their cost."""
-        exchanges, cost = [one for one in batch.exchanges if one in self.open], 0
-        records: list[bytes] = []
+    def _send(self, ctx: Context, exchanges: list[int], reader: str | None, events: Sequence[Event]) -> None:
+        """Send the visible events to streams with the same reader and media type. If one cannot be encoded, the streams
+        end, and their clients subscribe again."""
+        write = self.open[exchanges[0]].write
         try:
             with only_reading():
-                while exchanges and batch.events and cost < max_cost:
-                    if message := self._message(batch.events.popleft(), batch.reader):
-                        records.append(record(self.open[exchanges[0]].write("master.Event", message)))
-                        cost += len(records[-1]) * (1 + len(exchanges) // WRITES_PER_ENCODING)
+                messages = (self._message(one, reader) for one in events if self._is_visible(one, reader))
+                records = tuple(record(write("master.Event", one)) for one in messages if one)
         except Defect as error:
-            while exchanges:
-                self.fail(exchanges.pop(), ctx, error)
-        if not exchanges:
-            batch.events.clear()
+            log_defect(ctx, error)
+            for exchange in exchanges:
+                self._end(ctx, exchange)
+            return
         for exchange in exchanges if records else ():
-            self._send(ctx, exchange, tuple(records))
-        return cost
+            ctx.send(HTTP, HttpChunks(exchange, records))
 
     def _end_outdated(self, ctx: Context) -> None:
         """Close all streams if the access table has changed: their initial states no longer match their events."""
@@ -260,12 +163,6 @@ class EventStreams:
                 info = framework_info(row.framework_id, row.info)
                 return {"type": "FRAMEWORK_REMOVED", "framework_removed": {"framework_info": info}}
         return None  # includes agents that became unreachable or gone
-
-
-def _record(pieces: Pieces) -> Pieces:
-    blocks = yield from gathered(pieces)
-    yield record_head(sum(map(len, blocks)))
-    yield from blocks
 
 
 def _framework(row: FrameworkRow) -> Json:

@@ -72,7 +72,7 @@ class Facts:
     def count(self, events: list[Event]) -> None:
         """Update the metrics' counters with the mirror's events."""
         self._counts.take(events, self.state)
-        self._series.take(events, self.mirror.access.team_count > 1)
+        self._series.take(events)
 
     # -- the master ---------------------------------------------------------------------------------------------------
 

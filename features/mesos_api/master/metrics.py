@@ -34,8 +34,8 @@ MEASURED = ("cpus", "mem", "disk", "gpus")
 ENDS = ("dropped", "error", "failed", "finished", "gone", "gone_by_operator", "killed", "lost")
 """Mesos' names of terminal states. `lost` stays 0, because this cluster uses the more specific states."""
 GOING_ON = ("killing", "running", "staging", "starting", "unreachable")
-MAX_TEAM_BYTES = 4 << 20
-"""Among several teams, the estimated size of the metrics of one team's frameworks. Its later frameworks have none."""
+MAX_FRAMEWORKS_BYTES = 64 << 20
+"""Limit on the estimated size of all frameworks' metrics, enough for about 13,000. Later frameworks have none."""
 SUFFIX_BYTES = 40
 """The estimated size of a metric after its framework's prefix, with its value."""
 
@@ -98,14 +98,14 @@ def snapshot(state: MirroredState, counts: Counts, listeners: int, elected: bool
 
 def _measured(state: MirroredState) -> Iterator[MirroredFramework]:
     """Yield the frameworks that have metrics of their own."""
-    sizes_bytes = Counter[str]()
+    size_bytes = 0
     for framework in (one for one in state.frameworks.values() if not one.row.unregistered_us):
-        info = framework.row.info
-        if team := state.access.timed_team(info.principal):
-            count = len(COUNTERS) + len(ENDS) + len(GOING_ON) + len(info.roles)
-            sizes_bytes[team] += count * (len(encode(_prefix(framework))) + SUFFIX_BYTES) + len(encode(info.roles))
-        if sizes_bytes[team] <= MAX_TEAM_BYTES:
-            yield framework
+        roles = framework.row.info.roles
+        count = len(COUNTERS) + len(ENDS) + len(GOING_ON) + len(roles)
+        size_bytes += count * (len(encode(_prefix(framework))) + SUFFIX_BYTES) + len(encode(roles))
+        if size_bytes > MAX_FRAMEWORKS_BYTES:
+            return
+        yield framework
 
 
 def of_host(load: HostLoad) -> Metrics:

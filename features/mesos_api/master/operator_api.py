@@ -16,10 +16,9 @@ from ....protocol.messages.clients import MarkAgentGone, SetRoleWeight
 from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.resources.bundle import MILLI
-from ...gateway.answers import answer_data
+from ...gateway.answers import answer_data, only_reading
 from ...gateway.errors import CallError
 from ...gateway.orders import Orders
-from ...gateway.sliced_reads import SlicedReads
 from ..conversion.operations import OPERATOR_CALLS, operations_message, resource_order
 from ..conversion.translation import Json
 from ..encoding.media_types import READERS, WRITERS, accepted_kind, check_post
@@ -40,11 +39,10 @@ Do = Callable[[Context, HttpRequest, Json], None]
 class OperatorApi:
     """Handles the calls of the operator API."""
 
-    def __init__(self, facts: Facts, orders: Orders, streams: EventStreams, sliced: SlicedReads) -> None:
+    def __init__(self, facts: Facts, orders: Orders, streams: EventStreams) -> None:
         self._facts = facts
         self._orders = orders
         self._streams = streams
-        self._sliced = sliced
         self._reads: dict[str, OperatorReads] = {}
         """By media type."""
         self._simple: dict[str, Callable[[HttpRequest], Json]] = {
@@ -101,7 +99,8 @@ class OperatorApi:
         if kind not in reads.calls:
             raise CallError(501, "501 Not Implemented.")
         self._facts.check_known()
-        self._sliced.answer(ctx, request, partial(reads.response, kind, request.principal), media_type)
+        with only_reading():
+            answer_data(ctx, request, reads.response(kind, request.principal), media_type)
 
     def _reads_in(self, media_type: str) -> OperatorReads:
         if media_type not in self._reads:
@@ -110,14 +109,9 @@ class OperatorApi:
 
     def _subscribe(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
         reads = self._reads_in(accepted_kind(request))
-        exchange, principal = request.exchange, request.principal
-        self._sliced.run(
-            ctx,
-            request,
-            lambda ctx: self._streams.begin(ctx, exchange, principal, reads.writer, reads.state(principal)),
-            partial(self._streams.send_first, exchange),
-            partial(self._streams.fail, exchange),
-        )
+        with only_reading():
+            state = reads.state(request.principal)
+        self._streams.begin(ctx, request.exchange, request.principal, reads.writer, state)
 
     def _get_metrics(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
         media_type = accepted_kind(request)

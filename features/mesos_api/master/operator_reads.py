@@ -9,7 +9,6 @@ from ....protocol.messages.watching import TaskRow
 from ....protocol.resources.bundle import MILLI, Resources, total
 from ...gateway.mirroring.mirror import Mirror
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
-from ...gateway.pieces import Pieces
 from ..conversion.terms import RECOVERING, executors_for, is_listed
 from ..conversion.translation import Json
 from .message_parts import KeptTexts, PartWriter
@@ -29,7 +28,7 @@ MAX_KEPT_BYTES = 24 << 20
 
 
 class OperatorReads:
-    """Encodes the responses to read calls in one media type. They read the mirror only once they are iterated."""
+    """Encodes the responses to read calls in one media type."""
 
     def __init__(self, mirror: Mirror, writer: PartWriter) -> None:
         self._mirror = mirror
@@ -37,7 +36,7 @@ class OperatorReads:
         self._tasks = KeptTexts(
             lambda row: writer.write("Task", task_message(row, mirror.state.address_of(row))), MAX_KEPT_BYTES
         )
-        self.calls: dict[str, Callable[[Principal], Pieces]] = {
+        self.calls: dict[str, Callable[[Principal], bytes]] = {
             "GET_STATE": self.state,
             "GET_AGENTS": lambda _reader: self.agents(),
             "GET_TASKS": lambda _reader: self.tasks(),
@@ -46,19 +45,19 @@ class OperatorReads:
             "GET_ROLES": lambda _reader: self.roles(),
         }
 
-    def response(self, kind: str, reader: Principal) -> Pieces:
+    def response(self, kind: str, reader: Principal) -> bytes:
         """Return the Response to the call `kind`, a key of `calls`."""
         return self.writer.joined("master.Response", {kind.lower(): self.calls[kind](reader)}, type=kind)
 
-    def state(self, reader: Principal) -> Pieces:
+    def state(self, reader: Principal) -> bytes:
         """A GetState: agents, tasks, frameworks and executors."""
         return self.writer.joined(f"{GETS}State", {name.lower(): self.calls[name](reader) for name in STATE_PARTS})
 
-    def roles(self) -> Pieces:
+    def roles(self) -> bytes:
         """A GetRoles."""
-        yield self.writer.write(f"{GETS}Roles", roles_message(self._mirror.state))
+        return self.writer.write(f"{GETS}Roles", roles_message(self._mirror.state))
 
-    def agents(self) -> Pieces:
+    def agents(self) -> bytes:
         """A GetAgents."""
         agents = self._mirror.state.agents.values()
         recovered = (agent_info(agent.row) for agent in agents if agent.row.state == RECOVERING)
@@ -66,7 +65,7 @@ class OperatorReads:
             "agents": (self._agent(agent) for agent in agents if is_listed(agent.row)),
             "recovered_agents": (self.writer.write("AgentInfo", info) for info in recovered),
         }
-        yield from self.writer.lists(f"{GETS}Agents", parts)
+        return self.writer.joined(f"{GETS}Agents", parts)
 
     def _agent(self, agent: MirroredAgent) -> bytes:
         made = agent.made.get(self.writer.media_type)
@@ -75,22 +74,22 @@ class OperatorReads:
             agent.made[self.writer.media_type] = made
         return made
 
-    def tasks(self) -> Pieces:
+    def tasks(self) -> bytes:
         """A GetTasks."""
         state = self._mirror.state
-        yield from self._tasks.keep(state.tasks)
+        self._tasks.keep(state.tasks)
         frameworks = state.frameworks.values()
         parts = {
             "tasks": self._written(row for framework in frameworks for row in framework.tasks.values()),
             "unreachable_tasks": self._written(row for one in frameworks for row in one.unreachable.values()),
             "completed_tasks": self._written(row for framework in frameworks for row in framework.ended.values()),
         }
-        yield from self.writer.lists(f"{GETS}Tasks", parts)
+        return self.writer.joined(f"{GETS}Tasks", parts)
 
     def _written(self, rows: Iterable[TaskRow]) -> Iterable[bytes]:
         return (self._tasks.text(row.number, row) for row in rows)
 
-    def frameworks(self) -> Pieces:
+    def frameworks(self) -> bytes:
         """A GetFrameworks."""
         state = self._mirror.state
 
@@ -100,15 +99,15 @@ class OperatorReads:
                 self.writer.write(f"{GETS}Frameworks.Framework", framework_message(one, state.agents)) for one in found
             )
 
-        yield from self.writer.lists(
+        return self.writer.joined(
             f"{GETS}Frameworks", {"frameworks": written(False), "completed_frameworks": written(True)}
         )
 
-    def executors(self, reader: Principal) -> Pieces:
+    def executors(self, reader: Principal) -> bytes:
         """A GetExecutors."""
         rows = (row for one in self._mirror.state.frameworks.values() for row in executors_for(one, reader))
         written = (self.writer.write(f"{GETS}Executors.Executor", executor_message(row)) for row in rows)
-        yield from self.writer.lists(f"{GETS}Executors", {"executors": written})
+        return self.writer.joined(f"{GETS}Executors", {"executors": written})
 
 
 def roles_of(state: MirroredState) -> dict[Role, list[str]]:

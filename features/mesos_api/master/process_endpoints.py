@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from itertools import chain
 from typing import Any
 
-from msgspec.structs import replace
+from msgspec.json import encode
 
 from ....actors.actor import Context
 from ....actors.metrics.series import Metrics, mesos_named
 from ....protocol.messages.http import HttpRequest
 from ...gateway.answers import answer, answer_data
 from ...gateway.errors import CallError
-from ...gateway.pieces import Pieces, encode
 from ...gateway.routes import Route, query_of
-from ...gateway.sliced_reads import SlicedReads
 from ..conversion.terms import MESOS_VERSION
 from ..conversion.translation import Json
 from .metrics import Family, exposition
@@ -48,19 +45,6 @@ def answer_json(ctx: Context, request: HttpRequest, data: bytes) -> None:
         answer_data(ctx, request, b"%b(%b)" % (name.encode(), data), JSONP)
     else:
         answer(ctx, request, 400, NO_CALLBACK)  # not raised: some callers answer later
-
-
-def answer_large_json(
-    ctx: Context, request: HttpRequest, sliced: SlicedReads, build: Callable[[HttpRequest], Pieces]
-) -> None:
-    """Like `answer_json`, with the pieces of `build(request)`. Raises CallError."""
-    name, waiting = query_of(request).get("jsonp"), replace(request, body=b"")
-    if name is None:
-        sliced.answer(ctx, request, lambda: build(waiting))
-    elif CALLBACK.fullmatch(name):
-        sliced.answer(ctx, request, lambda: chain((f"{name}(".encode(),), build(waiting), (b")",)), JSONP)
-    else:
-        raise CallError(400, NO_CALLBACK)
 
 
 class ProcessEndpoints:

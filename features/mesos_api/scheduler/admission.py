@@ -1,4 +1,4 @@
-"""Admission control: limits on the subscriptions and the unprocessed calls of each principal and its team.
+"""Admission control: limits on the subscriptions and the unprocessed calls of each principal.
 
 All HTTP frameworks share the gateway's link to the leader, which closes a link that sends too much. The gateway
 therefore stops a flooding principal itself. It learns that calls were processed by sending a WhoLeads after them.
@@ -7,10 +7,11 @@ therefore stops a flooding principal itself. It learns that calls were processed
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+
+from msgspec.msgpack import encode
 
 from ....actors.actor import SECOND_US, Context, handles
-from ....protocol.decoded_size import decoded_bytes
 from ....protocol.ids import Address, OperationId, Principal
 from ....protocol.messages.clients import Leader, WhoLeads
 from ....protocol.messages.http import HttpRequest
@@ -26,17 +27,17 @@ MAX_BACKLOG_BYTES = 20 << 20
 """Limit on one principal's unprocessed calls: the largest call fits, and the link's queue holds three times as much."""
 CALL_COST_BYTES = 1 << 10
 """Added to the size of each call, which limits their number too."""
+OBJECT_BYTES = 75
+"""About the memory of a short string, with the reference to it."""
 PROBE_ABOVE_BYTES = 1 << 20
 PROBE_TIMEOUT_US = SECOND_US
 
 
 class Admission:
-    """A part of the gateway. `leader` returns the leader's address, or an empty one. `teammates` returns the
-    principals that share a principal's limits, including itself."""
+    """A part of the gateway. `leader` returns the leader's address, or an empty one."""
 
-    def __init__(self, leader: Callable[[], Address], teammates: Callable[[str], Sequence[Principal]]) -> None:
+    def __init__(self, leader: Callable[[], Address]) -> None:
         self._leader = leader
-        self._teammates = teammates
         self.subscribers: dict[Address, Principal] = {}
         """The authenticated principal of each subscription's actor."""
         self._subscriptions: Counter[Principal] = Counter()
@@ -52,9 +53,9 @@ class Admission:
     def subscribe(self, mailbox: Address, request: HttpRequest, call: Json) -> None:
         """Count a new subscription. Raises CallError (503) at a limit."""
         principal = request.principal
-        if sum(self._subscriptions[one] for one in self._teammates(principal)) >= MAX_SUBSCRIPTIONS:
+        if self._subscriptions[principal] >= MAX_SUBSCRIPTIONS:
             raise CallError(503, f"Principal '{principal}' has {MAX_SUBSCRIPTIONS} subscriptions; close one first")
-        self._keep(principal, size_bytes := decoded_bytes(call))
+        self._keep(principal, size_bytes := _decoded_bytes(call))
         self._subscriptions[principal] += 1
         self.subscribers[mailbox], self._sizes_bytes[mailbox] = principal, (size_bytes, 0)
 
@@ -62,12 +63,12 @@ class Admission:
         """Count an UPDATE_FRAMEWORK in place of the subscription's last. Raises CallError (503) at the limit."""
         if mailbox in self.subscribers:
             subscribe_bytes, update_bytes = self._sizes_bytes[mailbox]
-            size_bytes = decoded_bytes(call)
+            size_bytes = _decoded_bytes(call)
             self._keep(self.subscribers[mailbox], size_bytes - update_bytes)
             self._sizes_bytes[mailbox] = subscribe_bytes, size_bytes
 
     def _keep(self, principal: Principal, more_bytes: int) -> None:
-        if more_bytes + sum(self._subscribed_bytes[one] for one in self._teammates(principal)) > MAX_SUBSCRIBED_BYTES:
+        if more_bytes + self._subscribed_bytes[principal] > MAX_SUBSCRIBED_BYTES:
             text = f"The subscriptions of principal '{principal}' would exceed {MAX_SUBSCRIBED_BYTES} bytes; close one"
             raise CallError(503, text)
         self._subscribed_bytes[principal] += more_bytes
@@ -81,7 +82,7 @@ class Admission:
     def charge(self, ctx: Context, request: HttpRequest) -> None:
         """Count a call that is about to be forwarded. Raises CallError (503) at the limit."""
         cost_bytes = len(request.body) + CALL_COST_BYTES
-        size = cost_bytes + sum(self._backlog_bytes[one] for one in self._teammates(request.principal))
+        size = cost_bytes + self._backlog_bytes[request.principal]
         if size <= MAX_BACKLOG_BYTES:
             self._backlog_bytes[request.principal] += cost_bytes
         if size > PROBE_ABOVE_BYTES and ctx.now_us >= self._next_probe_us and self._leader():
@@ -99,3 +100,15 @@ class Admission:
             self._backlog_bytes -= self._probed_bytes
             self._probed_bytes.clear()
             self._next_probe_us = 0
+
+
+def _decoded_bytes(call: Json) -> int:
+    """Estimate the memory of a call. Many short strings take twenty times their encoded size."""
+    return len(encode(call)) + OBJECT_BYTES * _count_objects(call)
+
+
+def _count_objects(value: object) -> int:
+    """Field names are shared, and a dict is as large as two other objects."""
+    if isinstance(value, dict):
+        return 2 + sum(map(_count_objects, value.values()))
+    return 1 + sum(map(_count_objects, value)) if isinstance(value, list) else 1

@@ -24,7 +24,7 @@ MAX_WAITING_BYTES = 16 << 20
 MAX_TOTAL_BYTES = 80 << 20
 """Limit on the unsent bytes of all peers. Above it, those that have been behind longest are disconnected."""
 MAX_RESPONSE_BYTES = 4 << 10
-"""A peer that sends more than this for each request is disconnected: no team pays for reading it."""
+"""A peer that sends more than this for each request is disconnected: nothing else limits the time for reading it."""
 MAX_CLOSING = 256
 """Limit on connections that are sending their final messages; the oldest is aborted."""
 _NO_LINGER = struct.pack("ii", 1, 0)

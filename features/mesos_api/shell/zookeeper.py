@@ -102,7 +102,7 @@ async def announce(url: str, own: str, facts: Facts, log: Log) -> None:
                 ip = await asyncio.to_thread(socket.gethostbyname, host)
                 data = write_json("MasterInfo", facts.master(f"{ip}:{port}"))
                 await asyncio.to_thread(announcement.update, data if state == "announced" else None)
-                is_shared = state == "announced" and facts.mirror.access.has_rivals
+                is_shared = state == "announced" and facts.mirror.access.enforced
                 if is_shared and not await asyncio.to_thread(announcement.is_protected):
                     state = UNPROTECTED
             except (KazooException, KazooTimeoutError, OSError) as error:

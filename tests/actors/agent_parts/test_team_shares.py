@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import retained_data
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
-from mesos_actor.actors.agent_parts.client_requests import timed_team
 from mesos_actor.actors.agent_parts.exec_sessions import EXEC, START_BURST
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.features.jobs.specs.jobs import service_spec
@@ -103,7 +102,6 @@ def test_a_teams_tasks_on_an_agent_are_limited_and_cost_others_no_rows(monkeypat
     assert not agent.queues.waiting and [run.role for run in agent.workload.runs()] == ["lab", "ads"]
 
     containers = [EXECUTOR_PRINCIPAL + name for name in agent.workload.containers]
-    assert [timed_team(agent.workload, Principal(name)) for name in (*containers, "ann")] == ["@lab", "@ads", "@ads"]
     assert [agent.workload.access.home_of(name) for name in containers] == ["@lab", "@ads"]
     view = Mock(workload=agent.workload)
     assert len(AgentView.executors(view, Principal("ann"))) == view._row.call_count == 1

@@ -273,21 +273,6 @@ def test_output_is_followed_to_its_end_and_only_for_those_who_may_read_it() -> N
     assert len(reads) == count
 
 
-def test_a_team_pays_for_the_output_that_its_pages_follow(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "BYTES_PER_ROW", 1)
-    sim = cluster(1, runs=lambda launch: Run(duration_us=9_000_000, stdout=b"\1" * 60_000))
-    make_teams(sim)
-    batch = submit(sim, "batch", {"name": "b", "role": "web", "task": [{"name": "t", "command": ["x"]}]}, "ann")
-    gateway = page_server(sim, "gateway")
-    pages = [SimPage(gateway, "ann", view="task", id=batch, task="t.0") for _ in range(5)]
-
-    def served_after(seconds: float) -> int:
-        sim.run(seconds)
-        return sum(bool(page.read()) and any(one.get("text") for one in page.output) for page in pages)
-
-    assert (served_after(3), served_after(15)) == (3, 5)
-
-
 def test_the_use_before_the_server_started_is_reconstructed() -> None:
     sim = cluster(1)
     submit(sim, "batch", {"name": "b", "role": "ml", "task": [{"name": "t", "command": ["sleep", "30"], "cpus": 2}]})
@@ -346,39 +331,15 @@ def test_a_principal_with_costly_views_delays_only_its_own(monkeypatch: pytest.M
     assert 5 <= sum("view" in page.read() for page in flood) <= 8
 
 
-def large_pages(monkeypatch: pytest.MonkeyPatch, queries: str) -> tuple[SimCluster, list[SimPage]]:
-    """Ann's pages, one for each letter. Building or sending one takes all that her team may spend in a turn."""
-    monkeypatch.setattr(budget, "ROWS_PER_TURN", 4_000)
-    monkeypatch.setattr(server.Page, "_wake", lambda self, ctx: ctx.set_timer("page", server.TICK_US))
-    monkeypatch.setitem(views.VIEWS, "search", lambda scene, query: {"view": {"text": "x" * (1 << 20)}})
+def test_views_are_built_up_to_a_total_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "MAX_VIEWS_BYTES", 200_000)
+    monkeypatch.setitem(views.VIEWS, "search", lambda scene, query: {"view": {"text": "x" * 100_000}})
     sim = cluster(1)
-    make_teams(sim)
     gateway = page_server(sim, "gateway")
-    sim.run(1)
-    return sim, [SimPage(gateway, "ann", view="search", q=letter) for letter in queries]
+    pages = [SimPage(gateway, "ann", view="search", q=letter) for letter in "abc"]
+    sim.run(3)
 
-
-def test_a_team_is_sent_only_so_much_in_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim, (page,) = large_pages(monkeypatch, "a")
-    answers = [page.server.request("/page/view?view=search&q=a", b"", {}, "ann", "GET") for _ in range(2)]
-    counts = []
-    for _ in range(4):
-        sim.run(0.26)
-        counts.append(("view" in page.read()) + sum(one.status == 200 for one in answers))
-
-    assert counts == [1, 2, 3, 3]
-
-
-def test_a_teams_large_views_are_built_in_turns_and_up_to_a_total_size(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "MAX_TEAM_BYTES", 2 << 20)
-    monkeypatch.setattr(server, "SENT_BYTES_PER_ROW", 1 << 20)
-    sim, pages = large_pages(monkeypatch, "abc")
-    sim.run(0.3)
-    assert sum("view" in page.read() for page in pages) == 1
-
-    other = SimPage(pages[0].server, "bob", view="search", q="a")
-    sim.run(2)
-    assert [list(page.read()["view"]) for page in (*pages, other)] == [["text"], ["text"], ["failure"], ["text"]]
+    assert [list(page.read()["view"]) for page in pages] == [["text"], ["text"], ["failure"]]
 
 
 def test_hidden_volumes_are_not_in_a_clients_feed_or_on_the_hosts_page() -> None:

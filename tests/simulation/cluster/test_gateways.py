@@ -16,7 +16,6 @@ from mesos_actor.features.mesos_api.master import event_streams
 from mesos_actor.features.mesos_api.scheduler import admission
 from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
 from mesos_actor.features.mesos_api.scheduler.live_tasks import LiveTasks
-from mesos_actor.protocol.messages.scheduler import Heartbeat
 from mesos_actor.simulation.checks.gateways import settle
 from mesos_actor.simulation.cluster.gateways import JSON
 from mesos_actor.simulation.cluster.http_scheduler import HttpScheduler
@@ -167,22 +166,16 @@ def test_a_principal_at_its_limits_does_not_affect_others(monkeypatch: pytest.Mo
     assert [stream.open for stream in streams] == [True, False, True, True]
 
 
-def test_a_teams_streams_are_bounded_and_the_leader_knows_whose_calls_it_handles(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(event_streams, "MAX_TEAM_STREAMS", 1)
+def test_at_the_limit_the_principal_with_most_streams_loses_its_oldest(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_streams, "MAX_STREAMS", 3)
     client = Client(among_teams(0))
     client.wait(1)
     streams = [
-        client.gateway.request("/api/v1", b'{"type":"SUBSCRIBE"}', JSON, one) for one in ("ann", "eve", "mallory")
+        client.gateway.request("/api/v1", b'{"type":"SUBSCRIBE"}', JSON, one) for one in ("ann", "eve", "eve", "bob")
     ]
-    info = {"user": "", "name": "n", "role": "lab"}
-    client.gateway.call({"type": "SUBSCRIBE", "subscribe": {"framework_info": info}}, "eve")
     client.wait(1)
 
-    assert [stream.open for stream in streams] == [True, False, True]
-    (framework,) = client.sim.leader.cluster.frameworks.values()
-    assert client.sim.leader.client_of(framework.address, Heartbeat(framework.framework_id)) == "eve"
+    assert [stream.open for stream in streams] == [True, False, True, True]
 
 
 @pytest.mark.parametrize("asked", ["/state", "/frameworks", "GET_STATE", "GET_EXECUTORS", "SUBSCRIBE"])

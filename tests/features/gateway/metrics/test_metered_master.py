@@ -9,11 +9,9 @@ from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.metrics.series import Histogram, series, series_lines
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
-from mesos_actor.features.gateway.metrics import metered_master
 from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
 from mesos_actor.features.mesos_api.master import cluster_series, metrics
 from mesos_actor.protocol.ids import OfferId, OperationId
-from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Decline, Teardown
 from mesos_actor.protocol.messages.values import Launch
@@ -138,28 +136,22 @@ def test_the_launches_of_a_gang_count_as_accepts_and_share_one_cause(monkeypatch
     assert samples(cluster)['offers_total{outcome="accepted"}'] == 2
 
 
-@pytest.mark.parametrize("is_enforced", [True, False])
-def test_a_team_has_only_its_part_of_the_frameworks_metrics(monkeypatch: pytest.MonkeyPatch, is_enforced: bool) -> None:
-    monkeypatch.setattr(metrics, "MAX_TEAM_BYTES", 50_000)
-    monkeypatch.setattr(metered_master, "MAX_FRAMEWORKS", 5)
+def test_the_metrics_of_frameworks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(metrics, "MAX_FRAMEWORKS_BYTES", 50_000)
     world = MeteredWorld(allocator=DrfAllocator)
-    world.master.led.cluster.access.load(AccessTable(TWO_TEAMS, is_enforced))
     for number in range(10):
-        world.framework(f"{number}" + "x" * 200, roles=("lab",), principal="eve")
-    last = world.framework(roles=("ads",), principal="ann")
+        world.framework(f"{number}" + "x" * 200)
 
     found = Cluster(world).ask("/metrics/snapshot").json
-    assert (sum(len(name) for name in found if "xxx" in name) < 50_000) == is_enforced
-    assert (f"master/frameworks/f/{last}/calls" in found) == is_enforced
-    assert found["master/frameworks_active"] == 11 and f"master/frameworks/f/{last}/subscribed" in found
+    assert 0 < sum(len(name) for name in found if "xxx" in name) < 50_000
+    assert found["master/frameworks_active"] == 10
 
 
-def test_a_team_leaves_places_in_the_metric_of_ended_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_series, "MAX_ROLES", 4)
+def test_the_roles_in_the_metric_of_ended_tasks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_series, "MAX_ROLES", 2)
     world = MeteredWorld(allocator=DrfAllocator)
-    world.master.led.cluster.access.load(AccessTable(TWO_TEAMS, enforced=True))
     cluster = Cluster(world)
-    for number, role in enumerate(("lab/a", "lab/b", "lab/c", "lab/d", "ads")):
+    for number, role in enumerate(("lab/a", "lab/b", "ads")):
         framework = world.framework(name := f"f{number}", roles=(role,))
         world.agent(f"a{number}")
         world.launch(framework, world.offers(name)[:1], task(), name=name)
@@ -167,4 +159,4 @@ def test_a_team_leaves_places_in_the_metric_of_ended_tasks(monkeypatch: pytest.M
         world.deliver(f"peer:{name}/framework", Teardown(framework, OperationId(name)))
 
     roles = {name.split('"')[1] for name in samples(cluster) if name.startswith("tasks_ended")}
-    assert roles == {"lab/a", "lab/b", "/other", "ads"}
+    assert roles == {"lab/a", "lab/b", "/other"}

@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.http import HttpRequest
 from tests.features.gateway.shell.test_http_server import Outlet, post, talk
 
 ALICE, BOB, STRANGER = (post("/", b"", f"User: {name}", close=False) for name in ("alice", "bob", ""))
+EXECUTORS = [post("/", b"", f"User: executor:{name}", close=False) for name in "abc"]
 UPLOAD = post("/", b"x" * 10_000, "User: alice")
 TRAILER = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX: " + b"x" * (1 << 20)
 
@@ -30,7 +31,7 @@ def outlet_of(users: set[str], queue: FairQueue | None = None) -> Outlet:
 
 async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:
     """Send each input on a connection of its own; return which connections the server closes first."""
-    users = {"alice", "bob"}
+    users = {"alice", "bob", "executor:a", "executor:b", "executor:c"}
     outlet = outlet_of(users)
     outlet.server.start(outlet)
     with contextlib.ExitStack() as stack:
@@ -40,7 +41,7 @@ async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:
             reader, writer = await asyncio.open_connection("127.0.0.1", outlet.server.port)
             stack.callback(writer.close)
             writer.write(data)
-            if data in (ALICE, BOB, STRANGER):
+            if data in (ALICE, BOB, STRANGER, *EXECUTORS):
                 await reader.read(1)
             reads.append(asyncio.gather(reader.read(), return_exceptions=True))
         users.discard(revoked)
@@ -54,6 +55,7 @@ async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:
     [
         pytest.param([ALICE, b"G", STRANGER, STRANGER], "", 1, id="the oldest stranger"),
         pytest.param([BOB, ALICE, ALICE, ALICE], "", 3, id="a principal's surplus connection"),
+        pytest.param([BOB, *EXECUTORS], "", 3, id="the surplus connection of all executors"),
         pytest.param([BOB, UPLOAD[:9_000], UPLOAD[:6_000]], "", 1, id="the largest buffer"),
         pytest.param([BOB, STRANGER * 10], "", 1, id="a stranger's pipeline"),
         pytest.param([BOB, TRAILER], "", 1, id="an endless trailer"),

@@ -7,13 +7,12 @@ import itertools
 
 import pytest
 
-from mesos_actor.features.gateway.shell import fair_queue, http_connection
+from mesos_actor.features.gateway.shell import fair_queue
 from mesos_actor.features.gateway.shell.fair_queue import FairQueue
 from mesos_actor.features.gateway.shell.http_server import HttpServer
-from mesos_actor.protocol.ids import Principal, local
-from mesos_actor.protocol.messages.http import HttpRequest, HttpResponse
-from mesos_actor.protocol.ownership import LOCAL
-from tests.features.gateway.shell.test_http_server import BLOCKS, ME, Outlet, post
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.http import HttpRequest
+from tests.features.gateway.shell.test_http_server import ME, Outlet, post
 
 HOUR_S = 3_600.0
 
@@ -73,35 +72,3 @@ def test_paused_requests_survive_the_end_of_input_but_not_an_error(ending: bytes
 
     asyncio.run(asyncio.wait_for(main(), 60))
     assert [one.body for one in outlet.said if isinstance(one, HttpRequest)] == bodies
-
-
-@pytest.mark.parametrize(
-    ("path", "is_built", "is_whole"),
-    [("/api/v1", True, True), ("/api/v1", False, False), ("/api/v1/scheduler", True, False)],
-)
-def test_among_teams_a_read_has_some_time_after_the_end_of_input(
-    monkeypatch: pytest.MonkeyPatch, path: str, is_built: bool, is_whole: bool
-) -> None:
-    monkeypatch.setattr(http_connection, "HALF_CLOSED_TIMEOUT_S", HOUR_S if is_built else 0.01)
-    outlet, eof_received = Outlet(), http_connection.HttpConnection.eof_received
-    outlet.server = HttpServer("127.0.0.1", 0, lambda *_: ME, FairQueue(has_teams=lambda: True))
-    outlet.answers = lambda _: []
-
-    def answer_later(connection: http_connection.HttpConnection) -> bool:
-        answer = HttpResponse(1, 200, blocks=BLOCKS)
-        if is_built:
-            outlet.call_later(20_000, lambda: outlet.server.on_message(local("gateway"), "", LOCAL, answer))
-        return eof_received(connection)
-
-    async def main() -> bytes:
-        outlet.server.start(outlet)
-        reader, writer = await asyncio.open_connection("127.0.0.1", outlet.server.port)
-        writer.write(post(path, b"", close=False))
-        writer.write_eof()
-        received = await reader.read()
-        writer.close()
-        outlet.server.close()
-        return received
-
-    monkeypatch.setattr(http_connection.HttpConnection, "eof_received", answer_later)
-    assert asyncio.run(asyncio.wait_for(main(), 10)).endswith(b"".join(BLOCKS)) is is_whole

@@ -6,12 +6,10 @@ import asyncio
 import gzip
 import random
 from collections.abc import Callable
-from unittest.mock import Mock
 
 import pytest
 
 from mesos_actor.features.gateway.shell import http_connection
-from mesos_actor.features.gateway.shell.block_writer import BlockWriter
 from mesos_actor.features.gateway.shell.host import HostLoadPort
 from mesos_actor.features.gateway.shell.http_server import HttpServer
 from mesos_actor.protocol.ids import Address, Node, Principal, local
@@ -220,33 +218,3 @@ def test_the_host_tells_what_it_has() -> None:
     assert isinstance(load, HostLoad)
     assert load.exchange == 7 and load.cpus > 0 and 0 < load.mem_free_bytes < load.mem_total_bytes
     assert outlet.said[1:] == [HttpGone(-1)]
-
-
-BLOCKS = tuple(random.Random(number).randbytes(100_000) for number in range(60))
-
-
-@pytest.mark.parametrize("encoding", ["identity", "gzip"])
-def test_blocks_are_written_in_many_iterations_and_before_the_next_response(
-    encoding: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    outlet, take = Outlet(), Mock(side_effect=BlockWriter._take)
-    monkeypatch.setattr(BlockWriter, "_take", lambda writer: take(writer))
-    outlet.answers = lambda one: [HttpResponse(one.exchange, 200, body=one.body, blocks=() if one.body else BLOCKS)]
-    _, answer = talk(post("/", b"", f"Accept-Encoding: {encoding}", close=False) + post("/", b"next"), outlet=outlet)
-
-    head, _, rest = answer.partition(b"\r\n\r\n")
-    length = int(head.partition(b"Content-Length: ")[2].split()[0])
-    assert (gzip.decompress(rest[:length]) if encoding == "gzip" else rest[:length]) == b"".join(BLOCKS)
-    assert rest[length:].startswith(b"HTTP/1.1 200") and rest.endswith(b"next") and take.call_count >= 20
-
-
-def test_a_chunk_in_blocks_precedes_later_chunks_and_the_end() -> None:
-    outlet = Outlet()
-    outlet.answers = lambda one: [
-        HttpResponse(one.exchange, 200, more=True),
-        HttpChunks(one.exchange, (b"a",), blocks=BLOCKS),
-        HttpChunks(one.exchange, (b"b",), last=True),
-    ]
-    _, answer = talk(post("/", b""), outlet=outlet)
-
-    assert answer.endswith(b"\r\n\r\n%x\r\n%b\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n" % (6_000_000, b"".join(BLOCKS)))

@@ -1,4 +1,4 @@
-"""Input that is expensive to parse delays only its own account."""
+"""Input that is expensive to parse delays no authenticated client."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import socket
 
 import pytest
 
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
 from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 from mesos_actor.features.gateway.shell.paced_input import SLICE_BYTES
-from mesos_actor.features.gateway.shell.team_meter import TeamMeter
 from mesos_actor.protocol.messages.http import HttpBody, HttpRequest
 from tests.features.gateway.shell.test_accounts import ALICE, outlet_of
 from tests.features.gateway.shell.test_http_server import post, talk
@@ -20,15 +20,15 @@ HEAD = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n"
 BODY = b"\r\n" + b"1\r\nx\r\n" * CHUNKS + b"0\r\n\r\n"
 
 
-def test_a_request_overtakes_the_tiny_chunks_of_other_accounts_and_none_is_lost() -> None:
-    outlet = outlet_of({"alice", "bob"}, TeamMeter(lambda: True, lambda name: name, {}).queue)
+def test_a_request_overtakes_the_tiny_chunks_of_strangers_and_none_is_lost() -> None:
+    outlet = outlet_of({"alice"}, FairQueue())
 
     async def main() -> None:
         outlet.server.start(outlet)
         with contextlib.ExitStack() as stack:
             stack.callback(outlet.server.close)
             clients = []
-            for data in (*[HEAD + BODY, HEAD + b"User: bob\r\n" + BODY] * 4, ALICE):
+            for data in (*[HEAD + BODY] * 4, ALICE):
                 client, accepted = socket.socketpair()
                 clients.append(stack.enter_context(client))
                 client.sendall(data)
@@ -40,16 +40,12 @@ def test_a_request_overtakes_the_tiny_chunks_of_other_accounts_and_none_is_lost(
     asyncio.run(main())
 
     requests = [(one.principal, len(one.body)) for one in outlet.said if isinstance(one, HttpRequest)]
-    assert ("alice", 0) in requests[:3]  # on a fast host, the first of each account may fit into its burst
-    assert sorted(requests) == [*[("", 0)] * 4, ("alice", 0), *[("bob", CHUNKS)] * 4]
+    assert ("alice", 0) in requests[:2]  # on a fast host, the first stranger may fit into the burst
+    assert sorted(requests) == [*[("", 0)] * 4, ("alice", 0)]
 
 
-@pytest.mark.parametrize(
-    ("user", "has_teams", "is_sliced"), [("alice", False, False), ("alice", True, True), ("", False, True)]
-)
-def test_without_teams_only_the_input_of_strangers_is_sliced(
-    monkeypatch: pytest.MonkeyPatch, user: str, has_teams: bool, is_sliced: bool
-) -> None:
+@pytest.mark.parametrize(("user", "is_sliced"), [("alice", False), ("", True)])
+def test_only_the_input_of_strangers_is_sliced(monkeypatch: pytest.MonkeyPatch, user: str, is_sliced: bool) -> None:
     sizes: list[int] = []
     parse = HttpConnection.parse
 
@@ -58,7 +54,7 @@ def test_without_teams_only_the_input_of_strangers_is_sliced(
         parse(connection, data)
 
     monkeypatch.setattr(HttpConnection, "parse", measured)
-    outlet = outlet_of({"alice"}, TeamMeter(lambda: has_teams, lambda _: "", {}).queue)
+    outlet = outlet_of({"alice"}, FairQueue())
 
     talk(post("/", bytes(100_000), f"User: {user}"), outlet=outlet)
 

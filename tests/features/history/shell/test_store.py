@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.history.shell import store as store_module
-from mesos_actor.features.history.shell.queries import answer, column_types
+from mesos_actor.features.history.shell.queries import MAX_FILTER_VALUES, answer, column_types
 from mesos_actor.features.history.shell.store import Cursor, HistoryStore
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, OperationId
@@ -131,30 +131,30 @@ def test_filters_periods_sums_and_pages(db: sqlite3.Connection) -> None:
 
 
 @pytest.mark.parametrize(
-    "fields", [{"match": {"1 OR 1": ""}}, {"group_by": ("state",)}, {"after": "[-1]"}, {"after": "x"}]
+    "fields",
+    [
+        {"match": {"1 OR 1": ""}},
+        {"group_by": ("state",)},
+        {"after": "[-1]"},
+        {"after": "x"},
+        {"match": {"role": "a," * MAX_FILTER_VALUES}},
+    ],
 )
-def test_a_wrong_name_or_cursor_is_refused(db: sqlite3.Connection, fields: dict[str, Any]) -> None:
+def test_a_wrong_name_or_cursor_or_a_long_filter_is_refused(db: sqlite3.Connection, fields: dict[str, Any]) -> None:
     HistoryStore(db, "s", 0)
 
     with pytest.raises(InvalidInput):
         read(db, "usage", **fields)
 
 
-@pytest.mark.parametrize("flood", ["tasks", "frameworks", "usage", "unended"])
-def test_a_full_store_gives_up_the_rows_of_the_team_that_has_most(db: sqlite3.Connection, flood: str) -> None:
-    store, long = HistoryStore(db, "s", 0), "x" * 900
-    store.merge([HistoryRows(tuple(task(number, role="ads") for number in range(300)))])
-    tasks = tuple(task(-1 - number, day=2, role=f"lab/{number}", message=long) for number in range(250))
-    frameworks = tuple(FrameworkHistory(f"f{n}", role=f"lab lab/{n}", outcome=long, ended_us=1) for n in range(250))
-    floods = {
-        "tasks": HistoryRows(tasks),
-        "frameworks": HistoryRows(frameworks=frameworks),
-        "usage": HistoryRows(usage=tuple(UsageHistory(2, "eve", f"lab/{n}{long[:400]}", "a") for n in range(250))),
-        "unended": HistoryRows(tuple(replace(one, ended_us=0) for one in tasks)),
-    }
-    store.merge([floods[flood]])
+@pytest.mark.parametrize("flood", ["frameworks", "usage"])
+def test_a_full_store_without_ended_tasks_gives_up_other_rows(db: sqlite3.Connection, flood: str) -> None:
+    store, long = HistoryStore(db, "s", 0), "x" * 400
+    frameworks = tuple(FrameworkHistory(f"f{n}", outcome=long, ended_us=1) for n in range(250))
+    usage = tuple(UsageHistory(2, "eve", f"{n}{long}", "a") for n in range(250))
+    store.merge([HistoryRows(frameworks=frameworks) if flood == "frameworks" else HistoryRows(usage=usage)])
     max_bytes = store.size_bytes * 2 // 3
     while store.prune(0, max_bytes):
         pass
 
-    assert (len(read(db, "tasks", match={"role": "ads"})), store.size_bytes <= max_bytes) == (300, True)
+    assert store.size_bytes <= max_bytes

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.gateway import slice_turns
 from mesos_actor.features.mesos_api.agent import event_backlog, native_executors
 from mesos_actor.features.mesos_api.agent.native_executors import NativeExecutors
 from mesos_actor.features.mesos_api.encoding.codec import write_protobuf
@@ -83,7 +82,7 @@ def test_many_tasks_reach_a_driver_in_order_over_several_turns(monkeypatch: pyte
 def behind(monkeypatch: pytest.MonkeyPatch) -> Scene:
     """A registered driver, of whose tasks one is sent each second."""
     monkeypatch.setattr(native_executors, "SLICE_BYTES", 1)
-    monkeypatch.setattr(slice_turns, "GAP_US", 1_000_000)
+    monkeypatch.setattr(native_executors, "SLICE_GAP_US", 1_000_000)
     scene = Scene(*(on_executor(name, "e") for name in "tuv"))
     post(scene, "RegisterExecutor")
     return scene

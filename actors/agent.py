@@ -27,6 +27,7 @@ from ..protocol.messages.agents import (
 from ..protocol.messages.base import Message
 from ..protocol.messages.capabilities import AGENT_CAPABILITIES
 from ..protocol.messages.containers import (
+    CollectGarbage,
     ContainerFailed,
     ContainersRecovered,
     GarbageCollected,
@@ -45,12 +46,10 @@ from .actor import Actor, Context, anybody, handles
 from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
 from .agent_parts.disk_pressure import DiskPressure
-from .agent_parts.disk_shortages import DiskShortages
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import (
     Executors,
 )
-from .agent_parts.group_ports import GroupPorts
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.recovery import RECOVER_TIMER, Recovery
 from .agent_parts.registration import IDENTITY_KEY, Registration
@@ -72,8 +71,6 @@ from .settings import AgentSettings
 from .sharing.oversubscription import Oversubscription
 
 GC_TIMER = "gc"
-GC_AGAIN_US = 1_000_000
-"""The delay until the next collection, when one has left a team's sandboxes unfinished."""
 END_TIMER = "end"
 RECOVERY = "recovery"
 """The condition of an agent that has not recovered its containers yet."""
@@ -90,12 +87,10 @@ PARTS = (
     TaskQueues,
     ClientRequests,
     DiskPressure,
-    DiskShortages,
     ExecSessions,
     ExecAudit,
     Checks,
     ShutdownDelays,
-    GroupPorts,
     AgentAccess,
     Oversubscription,
     AgentResources,
@@ -128,7 +123,6 @@ class Agent(Actor):
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
         self.questions = ClientRequests(settings, self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
-        self.shortages = DiskShortages(self.workload, self.disk, settings.disk_room)
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
@@ -144,11 +138,9 @@ class Agent(Actor):
                 self,
                 *parts,
                 self.checks,
-                self.shortages,
                 self.sessions.audit,
                 kills,
                 kills.delays,
-                self.tasks.group_ports,
                 self.queues,
                 self.access,
                 self.resources,
@@ -258,7 +250,6 @@ class Agent(Actor):
                 settings.http_port,
                 capabilities=AGENT_CAPABILITIES,
                 unenforced=settings.unenforced,
-                disk_room=settings.disk_room,
             ),
             identity.registration,
             identity.agent_id,
@@ -398,9 +389,6 @@ class Agent(Actor):
     @handles(GarbageCollected, sender=Sender.PORT)
     def on_garbage_collected(self, ctx: Context, _sender: Address, message: GarbageCollected) -> None:
         self.disk.on_collected(message)
-        self.shortages.on_collected(ctx, message)
-        if message.late_teams:
-            ctx.set_timer(GC_TIMER, GC_AGAIN_US)
         counters = self.workload.counters
         age_ms = allowed_age_ms(self.settings.gc_delay_ms, message.free_fraction_permille)
         counters.path_removals_succeeded += len(message.removed)
@@ -415,7 +403,7 @@ class Agent(Actor):
     @timer(GC_TIMER)
     def on_gc_timer(self, ctx: Context, _rest: str) -> None:
         """Collect old sandboxes, except those in use. The maximum age depends on disk usage."""
-        ctx.send(SANDBOX, self.disk.collection(self.settings.gc_delay_ms))
+        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, self.workload.sandboxes_in_use()))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

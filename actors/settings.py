@@ -10,7 +10,6 @@ import msgspec
 from ..protocol.container_settings import ContainerSettings
 from ..protocol.ids import Address
 from ..protocol.messages.location import Location
-from ..protocol.messages.values import DiskRoom
 from ..protocol.resources.bundle import Attributes, Resources
 
 
@@ -123,14 +122,10 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     isolation_warning: str = ""
     unenforced: tuple[str, ...] = ()
     """What its host lacks to enforce the limits between teams (AgentInfo.unenforced)."""
-    disk_room: DiskRoom | None = None
-    """The room of its disk for teams' images (AgentInfo.disk_room)."""
     location: Location = Location()
     """Where the work directory is."""
     boot_id: str = ""
     """The host's boot id, which the daemon fills in."""
-    processors: int | None = None
-    """The number of processors that it may use, which the daemon fills in; None: unknown."""
     moved: bool = False
     """The work directory was moved here from another machine or disk, and is no longer used there."""
     docker_volumes: tuple[str, ...] = ()

@@ -50,7 +50,6 @@ from ..protocol.messages.containers import (
 from ..protocol.ports import Port
 from ..protocol.senders import Sender
 from ..protocol.validation.network import DEFAULT_SUBNET
-from .disk.ledger import DiskLedger
 from .pipeline.fetch import DEFAULT_SOURCES, Sources
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
@@ -96,10 +95,6 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The operator's settings from `[agent]`."""
     sources: Sources = DEFAULT_SOURCES
     """For `fetch`. The containerizers of an agent share one download cache."""
-    ledger: DiskLedger | None = None
-    """Keeps teams' requested disk free. Without it, each quota is simply the container's limit."""
-    mem_bytes: int | None = None
-    """The agent's `mem`. Among several teams, a launch waits until its part of that is free; with None, none waits."""
 
     @property
     def pids_limit(self) -> int:

@@ -14,9 +14,6 @@ from pathlib import Path
 from .cgroups.cpu_set_isolator import ProcessorsIsolator
 from .cgroups.isolator import CgroupIsolator
 from .cgroups.limits import UNLIMITED
-from .cgroups.lock_holders import LockHoldersIsolator
-from .cgroups.reclaim import ReclaimIsolator
-from .cgroups.team_memory import TeamMemoryIsolator
 from .cgroups.team_weights import TeamWeightsIsolator
 from .cgroups.tree import TREE, make_tree
 from .confinement.isolator import RootIsolator
@@ -24,21 +21,16 @@ from .containerizer import ContainerizerConfig
 from .devices.gpus import discover
 from .devices.isolator import DevicesIsolator
 from .disk.isolator import DiskIsolator
-from .disk.quota import is_in_memory
-from .host_resources import measure
-from .images.garbage import team_max_bytes
 from .launcher.client import IDLE_S
 from .network.commands import NetworkHost
 from .network.connections import ConnectionSweeper
 from .network.isolator import NetworkIsolator
-from .network.memory_watch import SocketMemoryWatch
 from .network.port_filter import PortsIsolator
 from .pipeline.exit_reports import EXIT_REPEAT_US
 from .pipeline.isolator import BaseIsolator, Isolator
 from .pipeline.paths import sandboxes_of
 from .pipeline.periodic import PeriodicIsolator
 from .pipeline.pipeline import ProcessContainerizer
-from .pipeline.predecessors import PredecessorsIsolator
 
 _DIGEST_CHARACTERS = 8
 
@@ -78,17 +70,9 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
     work_dir = config.work_dir.absolute()
     name = tree_name(work_dir)
     tree = make_tree(config.cgroup_root, name)
-    # In a work directory in memory, an ended sandbox would count as a leftover.
-    memory = None if is_in_memory(work_dir) else TeamMemoryIsolator(tree, config.mem_bytes)
     isolators: list[Isolator] = [
-        PredecessorsIsolator(),
-        CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir)), memory=memory),
-        *([] if memory is None else [memory]),
+        CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir))),
         TeamWeightsIsolator(tree),
-        ReclaimIsolator(tree.of),
-        LockHoldersIsolator(
-            lambda one: tree.of(one).directory, tree.team_of, lambda one: memory is not None and memory.is_paused(one)
-        ),
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
     network = None
@@ -100,17 +84,15 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
             network,
             PeriodicIsolator(network.restore_rules, "network_not_restored"),
             PeriodicIsolator(ConnectionSweeper(network, NetworkHost()).sweep, "connections_not_swept"),
-            SocketMemoryWatch(work_dir, network, tree.of),
         )
     root = RootIsolator(
         config.work_dir,
         config.volume_roots,
         confine_all=config.confine_all,
         images_max_bytes=settings.images_max_bytes,
-        team_images_max_bytes=team_max_bytes(measure(work_dir).disk_bytes, settings),
         joined=network.joined if network else None,
         outlet=(network or BaseIsolator()).outlet,
         hidden=config.sources.hidden,
         container_subnet=config.container_subnet,
     )
-    return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000, ledger=config.ledger)]
+    return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000)]

@@ -1,7 +1,7 @@
 """The `sandbox` port: reads files in sandboxes and deletes old sandboxes.
 
-Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each of several
-teams has a thread for its reads. For deletion, see sandbox_collector.py.
+Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each team has
+a thread for its reads. For deletion, see sandbox_collector.py.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import Address, ContainerId, Principal
 from ..protocol.messages.base import Message
-from ..protocol.messages.containers import CollectGarbage, FileData, ReadFile
+from ..protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
 from ..protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
 from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
@@ -134,15 +134,12 @@ class FileSandbox:
         self._free_permille = free_permille
         #: Requesters waiting for the running collection. New requests join it.
         self._askers: list[Address] = []
-        #: An urgent request that replaces the running collection.
-        self._next: CollectGarbage | None = None
         self._stop = threading.Event()
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         self._stop.clear()
         self._askers.clear()
-        self._next = None
         self._collector = SandboxCollector(self._work_dir, self._is_live, self._free, self._pause_s, self._stop)
         self._threads = Threads(asyncio.get_running_loop(), 1, "garbage", self._stop.is_set)
         self._readers = Threads(asyncio.get_running_loop(), 1, "reads", self._stop.is_set)
@@ -166,7 +163,6 @@ class FileSandbox:
         self._stop.set()
         self._readers.close()
         self._threads.close()
-        self._collector.close()
 
     def _read_for(self, sender: Address, message: ReadFile) -> None:
         if not message.team_name:
@@ -214,27 +210,18 @@ class FileSandbox:
             self._askers.append(sender)
         if not is_running:
             self._collect(message)
-        elif message.has_rivals and (message.until_free_bytes or message.until_free_inodes):
-            self._next = message
-            self._collector.interrupt.set()
 
     def _collect(self, message: CollectGarbage) -> None:
-        def work() -> None:
+        def work() -> tuple[GarbageCollected, list[str]]:
             if message.until_free_bytes:
                 self._drop_caches()
-            self._collector.collect(message)
+            return self._collector.collect(message)
 
-        self._collector.interrupt.clear()
-        self._threads.run(work, self._collected)
+        self._threads.run(work, lambda result: self._collected(*result))
 
-    def _collected(self, _: None) -> None:
-        if self._next is not None:
-            message, self._next = self._next, None
-            self._collect(message)
-            return
+    def _collected(self, answer: GarbageCollected, failed: list[str]) -> None:
         askers, self._askers = self._askers, []
-        answer, kept = self._collector.report()
-        for path in kept:
+        for path in failed:
             self._outlet.log("sandbox_not_removed", level="warning", path=path)
         for asker in askers:
             self._outlet.send(asker, answer)

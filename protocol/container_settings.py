@@ -20,9 +20,6 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     images_max_bytes: int = 20 << 30
     """Disk limit for all unpacked images. Above it, unused images are removed, least recently used first; images in use
     stay. A single image above the limit is refused. (Mesos: --image_gc_config)"""
-    team_images_max_bytes: int = 0
-    """Among several teams: disk limit for the images that one team's tasks use at once. A launch beyond it fails. 0:
-    1/8 of the file system, and at most `images_max_bytes`."""
     fetcher_cache_bytes: int = 2 << 30
     """Disk limit for cached downloads, at most 1/20 of the file system. (Mesos: --fetcher_cache_size, 2 GB)"""
     fetcher_stall_timeout_ms: int = 60_000

@@ -51,7 +51,6 @@ _MAY_BE_ZERO = (
     "oversubscription_permille",
     "container_pids_limit",
     "output_file_bytes",
-    "team_images_max_bytes",
 )
 _ELECTION_MS = range(500, 10_001)
 """Below it, a few late heartbeats cause an election. Above it, the transport gives up on a silent master first."""

@@ -35,8 +35,6 @@ from .checks.starvation import STARVATION
 from .checks.task_groups import GroupsShareTheirFate
 from .checks.task_queues import QueuedTasksTakeTurns
 from .checks.tasks import TASKS
-from .checks.team_disks import RequestedDiskIsFree
-from .checks.team_memory import ExecutorsShrinkFirst
 from .checks.team_shares import TEAM_SHARES
 from .checks.user_actors import ActorInvariants
 from .checks.volumes import VOLUMES
@@ -61,8 +59,6 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     *SHARING,
     *LENDING,
     *TEAM_SHARES,
-    RequestedDiskIsFree,
-    ExecutorsShrinkFirst,
     *STARVATION,
     QuarantineNeedsEvidence,
     *VOLUMES,

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from ...protocol.ids import Node, node_of
 from ...protocol.messages.containers import LaunchContainer, UpdateContainer
+from ...protocol.messages.values import Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.entry import Resource
 from ...protocol.resources.ranges import Ranges, canonical, subtract
-from ..access.agent_access import with_team_defaults
+from ..access.agent_access import ports_of, with_team_defaults
 from ..settings import AgentSettings
 from .workload import Executor, TaskRun, Workload
 
 
-def size_of(owner: TaskRun | Executor, workload: Workload, settings: AgentSettings, node: Node) -> UpdateContainer:
+def size_of(
+    owner: TaskRun | Executor, workload: Workload, settings: AgentSettings, node: Node, group: Iterable[Task] = ()
+) -> UpdateContainer:
     """Return the present resources, limits, closed ports and team of a command task's or an executor's container, on
-    the agent at `node`. An executor's resources include its and its tasks' ports, if they are limited or published."""
+    the agent at `node`. An executor's resources include its and its tasks' ports, if they are limited or published.
+    A task may bind the ports of all tasks of its `group`."""
     access, principal = workload.access, workload.frameworks[owner.framework_id].info.principal
     team = access.team_of(principal, owner.role)
     own_ports: Ranges = ()
@@ -31,19 +37,17 @@ def size_of(owner: TaskRun | Executor, workload: Workload, settings: AgentSettin
         command, limits = owner.task.command, owner.task.limits
         resources = owner.task.resources - owner.task.resources.volumes()
         if owner.task.group:
-            own_ports = canonical((*resources.ranges("ports"), *owner.group_ports))
+            own_ports = ports_of(group)
     closed = subtract(_closed_ports(settings, node), own_ports) if team and command.is_on_host_network else ()
-    has_default_disk = bool(team) and access.has_rivals and not resources.disk_bytes()
     resources = with_team_defaults(resources, principal, access, settings)
-    return UpdateContainer(owner.container_id, resources, limits, closed, team, has_default_disk)
+    return UpdateContainer(owner.container_id, resources, limits, closed, team)
 
 
 def with_size(launch: LaunchContainer, size: UpdateContainer) -> LaunchContainer:
     """Return `launch` with the resources, closed ports and team of `size`; unchanged if it has no team."""
     if not size.team_name:
         return launch
-    launch = replace(launch, resources=size.resources, has_default_disk=size.has_default_disk)
-    return replace(launch, closed_ports=size.closed_ports, team_name=size.team_name)
+    return replace(launch, resources=size.resources, closed_ports=size.closed_ports, team_name=size.team_name)
 
 
 def _closed_ports(settings: AgentSettings, node: Node) -> Ranges:

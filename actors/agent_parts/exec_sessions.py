@@ -57,11 +57,6 @@ MAX_PENDING_SIGNALS = 1_000
 LEASE_TIMER = "exec:"
 LEASE_US = 30 * SECOND_US
 """A ZeroMQ client that is silent for this long loses its session."""
-START_TIMER = "exec-start:"
-START_INTERVAL_US = 200_000
-START_BURST = 10
-"""Among several teams, each may start this many commands at once, and then one in each interval. A supervisor's start
-takes processor time that no task's cgroup counts."""
 KILLED = 9
 """The wait status of a session that the agent has closed."""
 NO_ID = OperationId("")
@@ -94,8 +89,6 @@ class ExecSession(msgspec.Struct):
     is_read: bool = True
     waiting: dict[type[Message], tuple[OperationId, OnResult]] = {}
     """The newest unanswered request of each type."""
-    held: dict[type[Message], Message] | None = None
-    """While its start is delayed: the requests for the port, as in `waiting`."""
     end: ExecResult | None = None
     on_end: OnResult | None = None
     """Called once with `end`, whether or not a request is waiting."""
@@ -121,8 +114,6 @@ class ExecSessions:
         #: Signals that the port has not confirmed, each with its sender.
         self.signals: dict[OperationId, tuple[Principal, OnResult]] = {}
         self._requests = 0
-        #: For each team, when it may start a whole burst again.
-        self._rested_us: dict[str, int] = {}
         self.audit = ExecAudit(registration, workload)
 
     def __contains__(self, name: str) -> bool:
@@ -208,9 +199,6 @@ class ExecSessions:
             container=request.container_id,
             session=request.session,
         )
-        if session.attached_to is None and (delay_us := self._start_delay_us(session.account, ctx.now_us)) > 0:
-            session.held = {}
-            ctx.set_timer(START_TIMER + request.session, delay_us)
         self._ask(ctx, session, order, then)
         return session
 
@@ -231,29 +219,6 @@ class ExecSessions:
             entry = self._workload.containers.get(session.container_id)
             if entry is not None and (problem := self._access_error(session.principal, entry)):
                 self._end(ctx, ExecResult(NO_ID, name, error=problem))
-
-    def _start_delay_us(self, account: Principal, now_us: int) -> int:
-        """Count a start, and return how long it must wait, if that is positive."""
-        access = self._workload.access
-        if access.team_count < 2 or access.has(account, "all"):
-            return 0
-        team = access.home_of(account)
-        latest_us = now_us + (START_BURST + MAX_SESSIONS_PER_PRINCIPAL) * START_INTERVAL_US
-        self._rested_us[team] = min(latest_us, max(now_us, self._rested_us.get(team, 0)) + START_INTERVAL_US)
-        return self._rested_us[team] - now_us - START_BURST * START_INTERVAL_US
-
-    @timer(START_TIMER)
-    def on_start_timer(self, ctx: Context, name: str) -> None:
-        """Pass on the requests of a session whose start was delayed, unless its task has ended."""
-        if (session := self._running.get(name)) is None or (held := session.held) is None:
-            return
-        session.held, spawn = None, held[SpawnExec]
-        assert isinstance(spawn, SpawnExec)
-        if spawn.launch.container_id not in self._workload.containers:  # its pid may be another process's by now
-            self._end(ctx, ExecResult(NO_ID, name, error="cannot start the session: the task has ended"))
-            return
-        for request in held.values():
-            ctx.send(EXEC, request)
 
     def signal(self, ctx: Context, principal: Principal, source: str, request: SignalContainer, then: OnResult) -> None:
         """Signal a container's command, and call `then` with the outcome. Raises ExecRefused."""
@@ -360,10 +325,7 @@ class ExecSessions:
     ) -> None:
         operation_id = self._next_id()
         session.waiting[type(request)] = (operation_id, then)
-        if session.held is None:
-            ctx.send(EXEC, replace(request, operation_id=operation_id))
-        else:
-            session.held[type(request)] = replace(request, operation_id=operation_id)
+        ctx.send(EXEC, replace(request, operation_id=operation_id))
 
     @handles(ExecResult, sender=Sender.PORT)
     def on_result(self, ctx: Context, _sender: Address, result: ExecResult) -> None:

@@ -62,7 +62,7 @@ class ExecutorUpdates:
             if verdict is UpdateVerdict.FULL:
                 return
             if verdict is UpdateVerdict.NEW:
-                if not self._reports.retained.admits_update(run, status, ctx.now_us):
+                if not self._reports.streams.has_room_for(status):
                     return
                 self._apply(ctx, executor, run, status)
             elif verdict is UpdateVerdict.TOO_LATE:

@@ -104,15 +104,9 @@ class Executors:
     # -- launch -----------------------------------------------------------------------------------------------------
 
     def find_or_launch(
-        self,
-        ctx: Context,
-        framework: HostedFramework,
-        order: RunTasks,
-        info: ExecutorInfo,
-        after: tuple[ContainerId, ...],
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, info: ExecutorInfo
     ) -> Executor | str:
-        """Return the executor for a new task, or the reason why there is none. Launches its container if needed,
-        `after` the end of those containers."""
+        """Return the executor for a new task, or the reason why there is none. Launches its container if needed."""
         executor, role = framework.executors.get(info.executor_id), order.role
         if executor is None:
             if self._workload.is_full_for(framework.info.principal, self._settings.max_executors, executors=True):
@@ -133,7 +127,7 @@ class Executors:
             launch = with_access(launch, self._workload.access, framework.info.principal, order.secrets)
             executor.size_told = size_of(executor, self._workload, self._settings, ctx.node)
             launch = with_size(launch, executor.size_told)
-            ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal, after=after))
+            ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal))
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:
             return "The executor is being ended"
@@ -153,18 +147,6 @@ class Executors:
     def on_resize_timer(self, ctx: Context, name: str) -> None:
         if (executor := self._workload.shrinking.pop(ContainerId(name), None)) is not None:
             self.resize(ctx, executor)
-
-    def shrink_before(self, ctx: Context, framework: HostedFramework, tasks: Sequence[Task]) -> None:
-        """Do the scheduled resizes now, so that the containerizer knows who may still hold the memory of new `tasks`.
-        An executor that gets them all is left out: it is resized with them."""
-        if not (shrinking := self._workload.shrinking):
-            return
-        targets = {framework.executors.get(one.executor_id) if one.executor else None for one in tasks}
-        for name, executor in [*shrinking.items()]:
-            if targets != {executor}:
-                del shrinking[name]
-                ctx.cancel_timer(RESIZE_TIMER + name)
-                self.resize(ctx, executor)
 
     def await_registration(self, ctx: Context, executor: Executor, timeout_ms: int) -> None:
         """Terminate the executor unless it registers within `timeout_ms`."""

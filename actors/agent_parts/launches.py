@@ -116,7 +116,7 @@ def with_access(
         if access.is_kept_off_host_network(owner):
             launch = replace(_off_host_network(launch), has_team_network=True)
         segment = access.segment_of(owner)
-        return replace(launch, private=True, is_only_team=not access.has_rivals, secrets=named, segment=segment)
+        return replace(launch, private=True, secrets=named, segment=segment)
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
 
 

@@ -124,7 +124,6 @@ class Recovery:
             stream.history.append((stream.running_since_us or launched_us, stream.state, "", ""))
         run = TaskRun(record.framework_id, record.role, record.task, record.container_id, stream)
         run.group_container, run.origin = record.group_container, record.origin
-        run.group_ports = record.group_ports
         self._workload.add_run(framework, run)
         if record.task.executor is None:
             if stream.terminal:
@@ -145,7 +144,7 @@ class Recovery:
         self._asked += 1
         containers = self._workload.containers
         executors = tuple(name for name, entry in containers.items() if isinstance(entry, Executor))
-        sandboxes = tuple(_sandbox(name, entry, self._workload) for name, entry in containers.items())
+        sandboxes = tuple(_sandbox(name, entry) for name, entry in containers.items())
         ctx.send(CONTAINERIZER, RecoverContainers(tuple(containers), executors, sandboxes))
         ctx.set_timer(RECOVER_TIMER, REPEAT_US)
 
@@ -176,9 +175,6 @@ class Recovery:
         for run in list(self._workload.runs()):
             if run.task.executor is not None and run.executor is None and not run.stream.terminal:
                 self._reports.end(ctx, run, EXECUTOR_VANISHED)
-        for framework in self._workload.frameworks.values():
-            for group in framework.groups:
-                self._tasks.group_ports.narrow_soon(ctx, framework.framework_id, group)
         self._workload.counters.recovery_time_secs = max(0, ctx.now_us - self._began_us) / SECOND_US
         ctx.log("recovered", containers=len(found), tasks=self._workload.run_count)
         return True
@@ -216,13 +212,11 @@ class Recovery:
             self._executors.on_exited(ctx, executor, _exited(fate))
 
 
-def _sandbox(container_id: ContainerId, entry: TaskRun | Executor, workload: Workload) -> KnownSandbox:
+def _sandbox(container_id: ContainerId, entry: TaskRun | Executor) -> KnownSandbox:
     command = entry.task.command if isinstance(entry, TaskRun) else entry.info.command
     resources = entry.task.resources if isinstance(entry, TaskRun) else entry.info.resources
     output = OutputLimit() if command is None else command.output
-    framework = workload.frameworks.get(entry.framework_id)
-    team = "" if framework is None else workload.access.team_of(framework.info.principal, entry.role)
-    return KnownSandbox(container_id, entry.framework_id, output, resources, team)
+    return KnownSandbox(container_id, entry.framework_id, output, resources)
 
 
 def _was_seen(stream: Stream) -> bool:

@@ -30,10 +30,6 @@ class SandboxOwners:
         """The owner and roles of a framework's sandboxes; the owner is the agent itself if none is known."""
         return self._owners.get(framework_id, UNKNOWN)
 
-    def all(self) -> dict[FrameworkId, FrameworkInfo]:
-        """The remembered owners, as a copy."""
-        return dict(self._owners)
-
     def remember(self, ctx: Context, framework_id: FrameworkId, info: FrameworkInfo) -> None:
         """Persist the owner of a framework whose own record is deleted in this turn."""
         if not info.principal or (info.principal in TRUSTED and info.roles == UNKNOWN.roles):

@@ -28,7 +28,6 @@ from ..task_history import with_killer
 from .check_results import is_healthy, with_checks
 from .launches import CONTAINERIZER, TaskOutcome, run_id
 from .registration import Registration
-from .retained_data import RetainedData, smallest_team_first
 from .update_streams import Stream, UpdateStreams
 from .workload import HostedFramework, TaskRun, Workload
 
@@ -85,7 +84,6 @@ class StatusUpdates:
         self.unasked = 0
         self._has_registered = False
         self.streams = streams
-        self.retained = RetainedData(workload)
         self.extensions = extensions
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()
@@ -378,8 +376,6 @@ class StatusUpdates:
     def _send(self, ctx: Context, updates: list[Update]) -> None:
         if self._batch:
             self.on_batch_timer(ctx)
-        if self._workload.access.has_rivals and len({update.framework_id for update in updates}) > 1:
-            updates = smallest_team_first(updates, self._workload.teams())
         for update in updates:
             ctx.send(self._registration.master, update)
             if ctx.sometimes("update-sent-twice"):

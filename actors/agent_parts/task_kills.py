@@ -13,14 +13,11 @@ from ...protocol.messages.containers import (
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
-from ..composition import timer
 from .executors import Executors
 from .group_fate import members_to_kill
-from .group_ports import GroupPorts
 from .launches import (
     CONTAINERIZER,
 )
-from .lingering import MAX_LINGER_US, containers_of, is_of_a_team
 from .shutdown_delays import ShutdownDelays
 from .status_updates import StatusUpdates
 from .task_queues import TaskQueues
@@ -30,19 +27,11 @@ from .workload import TaskRun, Workload
 class TaskKills:
     """Starts the kills. `Tasks` and `Executors` report the ends that follow."""
 
-    def __init__(
-        self,
-        reports: StatusUpdates,
-        executors: Executors,
-        workload: Workload,
-        queues: TaskQueues,
-        group_ports: GroupPorts,
-    ) -> None:
+    def __init__(self, reports: StatusUpdates, executors: Executors, workload: Workload, queues: TaskQueues) -> None:
         self._reports = reports
         self._executors = executors
         self._workload = workload
         self._queues = queues
-        self._group_ports = group_ports
         self.delays = ShutdownDelays(workload)
 
     @handles(KillTask, sender=Sender.LEADER)
@@ -90,7 +79,6 @@ class TaskKills:
         self, ctx: Context, framework_id: FrameworkId, group: str, has_failed: bool = True, failure: str = ""
     ) -> None:
         """Kill the tasks of a group that must end because another has ended. With a `failure`, they end as FAILED."""
-        self._group_ports.narrow_soon(ctx, framework_id, group)
         framework = self._workload.frameworks.get(framework_id)
         if framework is None or framework.leaving:
             return
@@ -135,14 +123,6 @@ class TaskKills:
                 ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
         for executor in list(framework.executors.values()):
             self._executors.shut_down(ctx, executor)
-        if is_of_a_team(self._workload, framework):
-            ctx.set_timer(f"lingering:{framework_id}", MAX_LINGER_US)
-
-    @timer("lingering")
-    def on_lingering_timer(self, ctx: Context, framework_id: str) -> None:
-        if (framework := self._workload.frameworks.get(FrameworkId(framework_id))) is not None and framework.leaving:
-            for name in containers_of(framework):
-                ctx.send(CONTAINERIZER, KillContainer(name, 0))
 
     def end_all(self, ctx: Context) -> None:
         """Terminate all tasks and executors, as if every framework had been removed."""

@@ -11,7 +11,6 @@ from collections import deque
 
 from msgspec.structs import replace
 
-from ...protocol.decoded_size import decoded_bytes
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import KillTask, RunTasks
 from ...protocol.messages.records import TaskRecord
@@ -78,8 +77,7 @@ class TaskQueues:
         ctx.persist(task_key(framework_id, task.task_id), record)
         queue.tasks.append(record)
         self.waiting[framework_id, task.task_id] = queue
-        if self._workload.access.enforced:
-            self._workload.queued_bytes[framework_id, task.task_id] = decoded_bytes(task)
+        self._workload.count_task(framework_id, task)
 
     def _live_run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
         run = self._workload.run(framework_id, task_id)
@@ -98,7 +96,7 @@ class TaskQueues:
         record = queue.tasks.popleft()
         task = record.task
         del self.behind[framework_id, queue.running], self.waiting[framework_id, task.task_id]
-        self._workload.queued_bytes.pop((framework_id, task.task_id), None)
+        self._workload.uncount_task(framework_id, task.task_id)
         queue.running = task.task_id
         self.behind[framework_id, task.task_id] = queue
         if not queue.tasks:
@@ -133,7 +131,7 @@ class TaskQueues:
         queue = self.waiting.pop((framework_id, task_id), None)
         if queue is None:
             return False
-        self._workload.queued_bytes.pop((framework_id, task_id), None)
+        self._workload.uncount_task(framework_id, task_id)
         queue.tasks = deque(one for one in queue.tasks if one.task.task_id != task_id)
         ctx.persist(task_key(framework_id, task_id), None)
         if not queue.tasks:
@@ -174,6 +172,6 @@ class TaskQueues:
         del self._named[queue.name], self.behind[framework_id, queue.running]
         for one in queue.tasks:
             del self.waiting[framework_id, one.task.task_id]
-            self._workload.queued_bytes.pop((framework_id, one.task.task_id), None)
+            self._workload.uncount_task(framework_id, one.task.task_id)
             ctx.persist(task_key(framework_id, one.task.task_id), None)
         ctx.cancel_timer(TIMER + queue.name)

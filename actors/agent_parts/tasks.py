@@ -24,7 +24,6 @@ from ...protocol.messages.values import NO_LIMITS, Task
 from ...protocol.ownership import TRUSTED
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
-from ...protocol.validation.team_limits import pinning_error
 from ..actor import Context, handles
 from ..composition import timer
 from ..reservations.agent_resources import AgentResources
@@ -33,7 +32,6 @@ from .container_sizes import size_of, with_size
 from .docker_volumes import volume_refusal
 from .executors import Executors
 from .group_fate import sidecar_failure
-from .group_ports import GroupPorts
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -46,9 +44,7 @@ from .launches import (
     with_access,
     with_mesos_environment,
 )
-from .lingering import in_the_way
 from .registration import Registration
-from .retained_data import TOO_MUCH_RETAINED
 from .status_updates import COMPLETION_TIMER, StatusUpdates
 from .task_kills import TaskKills
 from .task_queues import TaskQueues
@@ -63,8 +59,9 @@ REFUSALS = {
     Reason.AGENT_DISCONNECTED: "The agent has left this master and registers anew",
 }
 
-MAX_TASKS_PER_TEAM = 10_000
-"""Among several teams. A request for the agent's state is one step, which takes time for each of a team's tasks."""
+
+MAX_TASK_BYTES = 512 << 20
+"""Limit on `Workload.task_bytes`. A task is kept until its end is acknowledged, which a framework may never do."""
 
 
 class Tasks:
@@ -92,8 +89,7 @@ class Tasks:
         self._reports = reports
         self._executors = executors
         self._workload = workload
-        self.group_ports = GroupPorts(settings, workload)
-        self.kills = TaskKills(reports, executors, workload, queues, self.group_ports)
+        self.kills = TaskKills(reports, executors, workload, queues)
         #: Called with every exit of a container, possibly more than once.
         self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
         #: Called when a command task with checks has started, or is found running after a restart.
@@ -117,7 +113,6 @@ class Tasks:
         streams, access = self._reports.streams.streams, self._workload.access
         version = message.resource_version
         has_operations = bool(version or self._resources.record.version)
-        after = self._make_room(ctx, framework, message) if access.enforced else ()
         first: TaskId | None = None
         for task in message.tasks:
             first = first if task.queued and first is not None else task.task_id
@@ -129,7 +124,7 @@ class Tasks:
                 self._reports.drop_once(
                     ctx, master, framework_id, task.task_id, Reason.TASK_INVALID, problem, TaskState.ERROR
                 )
-            elif first != task.task_id and (why := self._lack_of_room(ctx, framework, task)):
+            elif first != task.task_id and (why := self._lack_of_room(framework)):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
             elif first != task.task_id:
                 self._queues.add(ctx, message, first, task)
@@ -141,21 +136,16 @@ class Tasks:
             elif framework.leaving:
                 text = "The framework was removed and what it ran is being ended"
                 self._reports.drop_once(ctx, master, framework_id, task.task_id, Reason.FRAMEWORK_REMOVED, text)
-            elif why := self._lack_of_room(ctx, framework, task):
+            elif why := self._lack_of_room(framework):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
             elif not self._keeps_limits and _has_limits(task):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
-            elif access.has_rivals and (problem := self._pinning_error(framework, message.role, task)):
-                # Not DROPPED: its framework would launch it here again at once.
-                self._reports.drop(
-                    ctx, framework_id, task.task_id, Reason.NO_FREE_PROCESSORS, problem, TaskState.FAILED
-                )
             elif has_operations and (problem := self._resources.refusal(task, version, framework)):
                 self._reports.drop(ctx, framework_id, task.task_id, Reason.CONTAINER_LAUNCH_FAILED, problem)
             elif task.command is not None:
-                self._launch(ctx, framework, message, task, recorded, after)
+                self._launch(ctx, framework, message, task, recorded)
             else:
-                self._assign(ctx, framework, message, task, for_executors, after)
+                self._assign(ctx, framework, message, task, for_executors)
         if framework.groups:
             for task in message.tasks:
                 if task.group and task.task_id not in framework.runs:
@@ -165,30 +155,15 @@ class Tasks:
             self._executors.deliver(ctx, executor, tasks)
         self._reports.forget_if_empty(ctx, framework)
 
-    def _make_room(self, ctx: Context, framework: HostedFramework, order: RunTasks) -> tuple[ContainerId, ...]:
-        """Kill and return the lingering containers that are in the order's way, and shrink rivals' executors."""
-        if self._workload.access.has_rivals:
-            self._executors.shrink_before(ctx, framework, order.tasks)
-        names = tuple(in_the_way(self._workload, framework, order.tasks, self._settings.resources))
-        for name in names:
-            ctx.send(CONTAINERIZER, KillContainer(name, 0))
-        return names
-
-    def _lack_of_room(self, ctx: Context, framework: HostedFramework, task: Task) -> str:
+    def _lack_of_room(self, framework: HostedFramework) -> str:
         """Why the agent cannot keep another task of this framework; empty if it can."""
         workload, principal, most = self._workload, framework.info.principal, self._max_tasks
         count, is_shared = workload.run_count + len(self._queues.waiting), workload.access.enforced
         if count >= most or (is_shared and 2 * count >= most and workload.is_full_for(principal, most)):
             return f"The agent holds {count} tasks already (max_tasks)"
-        if count >= MAX_TASKS_PER_TEAM and workload.task_count_of_team(principal) >= MAX_TASKS_PER_TEAM:
-            return f"The agent holds {MAX_TASKS_PER_TEAM} tasks of this team, the most that it may"
-        is_admitted = not is_shared or self._reports.retained.admits_task(principal, task, ctx.now_us)
-        return "" if is_admitted else TOO_MUCH_RETAINED
-
-    def _pinning_error(self, framework: HostedFramework, role: str, task: Task) -> str | None:
-        if not self._workload.access.team_of(framework.info.principal, role):
-            return None
-        return pinning_error(task, self._settings.resources.millicpus(), self._settings.processors)
+        if workload.task_bytes >= MAX_TASK_BYTES:
+            return f"The agent holds {MAX_TASK_BYTES >> 20} MiB of tasks already; acknowledge the ends of yours"
+        return ""
 
     def _framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
         """The framework, with its newest info."""
@@ -204,13 +179,7 @@ class Tasks:
         return framework
 
     def _launch(
-        self,
-        ctx: Context,
-        framework: HostedFramework,
-        order: RunTasks,
-        task: Task,
-        recorded: ContainerId | None,
-        after: tuple[ContainerId, ...],
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task, recorded: ContainerId | None
     ) -> None:
         """Launch one command task of `order` in its own container."""
         assert task.command is not None
@@ -223,7 +192,6 @@ class Tasks:
         self._workload.containers[name] = run
         if task.group:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
-            self.group_ports.share(run, order.tasks)
         self._reports.extensions.emit("task_launched", ctx, run, order)
         if not recorded:
             ctx.persist(run.record_key, run.record())
@@ -238,8 +206,8 @@ class Tasks:
             launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
         if command.secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
             owner = framework.info.principal
-            launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node))
-            launch = replace(launch, principal=owner, after=after)
+            launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
+            launch = replace(launch, principal=owner)
             launch = with_access(launch, self._workload.access, owner, order.secrets)
         (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
 
@@ -250,11 +218,10 @@ class Tasks:
         order: RunTasks,
         task: Task,
         for_executors: dict[ContainerId, tuple[Executor, list[Task]]],
-        after: tuple[ContainerId, ...],
     ) -> None:
         """Add a task to the batch for its custom executor."""
         assert task.executor is not None
-        executor = self._executors.find_or_launch(ctx, framework, order, task.executor, after)
+        executor = self._executors.find_or_launch(ctx, framework, order, task.executor)
         if isinstance(executor, str):
             known = framework.executors.get(task.executor.executor_id)
             stopping = known is not None and known.stopping

@@ -48,9 +48,13 @@ terminal update is always accepted."""
 MAX_PENDING_BYTES = 8 << 20
 """The same for their data. All pending updates are in one record, which has a limit on its size."""
 
+MAX_TOTAL_BYTES = 256 << 20
+"""The same for the data, text and labels of all streams' pending updates; also a terminal one then has to wait."""
 MAX_RECEIVED = 64
 """Executor update ids remembered per stream; covers at least the pending updates."""
 
+LABEL_BYTES = 150
+"""About the memory of a label without its characters."""
 BULKY_BYTES = 4 << 10
 """An executor's update with more data and text is removed from the disk after the end of its task."""
 
@@ -149,6 +153,7 @@ class UpdateStreams:
         self._retry_max_us = retry_max_us
         self._due: list[tuple[int, int, Stream]] = []
         self._ties = itertools.count()
+        self._pending_bytes = 0
         self.connected = False
         self.task_number = 0
         """For `Update.task_number`."""
@@ -178,6 +183,7 @@ class UpdateStreams:
         stream.next_number = record.next_number
         stream.running_since_us = record.running_since_us
         stream.pending.extend(record.pending)
+        self._pending_bytes += sum(map(_size_bytes, record.pending))
         if record.received:
             stream.received = deque(record.received, MAX_RECEIVED)
         stream.saved, stream.is_bulky = True, any(map(_is_bulky, record.pending))
@@ -196,6 +202,10 @@ class UpdateStreams:
         pending = stream.pending
         is_full = len(pending) >= MAX_PENDING or sum(len(one.data) for one in pending) >= MAX_PENDING_BYTES
         return UpdateVerdict.FULL if is_full and state not in TERMINAL else UpdateVerdict.NEW
+
+    def has_room_for(self, status: Status) -> bool:
+        """Whether MAX_TOTAL_BYTES allows an executor's update. One without data, text and labels always fits."""
+        return self._pending_bytes < MAX_TOTAL_BYTES or not _size_bytes(status)
 
     def add(self, stream: Stream, status: Status, now_us: int, name: str = "") -> Update | None:
         """Append `status` to the stream. Returns the update to forward now, if any.
@@ -217,6 +227,7 @@ class UpdateStreams:
             stream.is_bulky = stream.is_bulky or _is_bulky(status)
         pending = stream.pending
         pending.append(status)
+        self._pending_bytes += _size_bytes(status)
         if not self.connected or stream.in_flight != len(pending) - 1 or stream.in_flight >= WINDOW:
             return self._update(stream, 0) if self.connected and stream.terminal else None
         if not stream.in_flight:
@@ -263,7 +274,7 @@ class UpdateStreams:
         if position is None:
             return None
         for _ in range(position + 1):
-            pending.popleft()
+            self._pending_bytes -= _size_bytes(pending.popleft())
         stream.in_flight = max(0, stream.in_flight - position - 1)
         if stream.closed:
             return []
@@ -277,6 +288,7 @@ class UpdateStreams:
         """Forget the stream: it is closed, or its framework is gone."""
         self.streams.pop(stream.key, None)
         self.unsaved.pop(stream.key, None)
+        self._pending_bytes -= sum(map(_size_bytes, stream.pending))
         stream.pending.clear()
 
     def pause(self) -> None:
@@ -346,6 +358,15 @@ class UpdateStreams:
         checked again when it is reached."""
         stream.heap_us = stream.due_us
         heapq.heappush(self._due, (stream.due_us, next(self._ties), stream))
+
+
+def _size_bytes(status: Status) -> int:
+    size_bytes = len(status.data) + len(status.message)
+    return (
+        size_bytes + sum(len(key) + len(value) + LABEL_BYTES for key, value in status.labels)
+        if status.labels
+        else size_bytes
+    )
 
 
 def _is_bulky(status: Status) -> bool:

@@ -6,8 +6,9 @@ Bookkeeping only: no decisions and no effects.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import chain, islice
+from itertools import islice
 
+import msgspec
 from msgspec.structs import asdict, replace
 
 from ...protocol.access import DEFAULT_ROLE, Access
@@ -24,7 +25,6 @@ from ...protocol.messages.values import (
     TaskReport,
     TaskSummary,
 )
-from ...protocol.ownership import EXECUTOR_PRINCIPAL
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation.limits import Total
 from ..actor import Context
@@ -59,7 +59,6 @@ class TaskRun:
         "executor",
         "framework_id",
         "group_container",
-        "group_ports",
         "has_queue",
         "kill_grace_ms",
         "killed_by",
@@ -68,7 +67,6 @@ class TaskRun:
         "owes_delay",
         "pid",
         "role",
-        "size_bytes",
         "stream",
         "task",
     )
@@ -83,8 +81,6 @@ class TaskRun:
         self.stream = stream
         #: As in LaunchContainer.
         self.group_container = ContainerId("")
-        #: The ports of its group's other tasks that it may bind; see group_ports.py.
-        self.group_ports: tuple[tuple[int, int], ...] = ()
         self.origin: LaunchOrigin | None = None
         #: The main process of a command task; 0 until it has started.
         self.pid = 0
@@ -99,8 +95,6 @@ class TaskRun:
         self.overdue = False
         #: Its shutdown delay must pass before the first signal.
         self.owes_delay = task.shutdown_delay_ms > 0
-        #: The decoded size of `task`; 0 until retained_data.py needs it.
-        self.size_bytes = 0
 
     @property
     def record_key(self) -> str:
@@ -118,7 +112,6 @@ class TaskRun:
             launched_us,
             self.group_container,
             self.origin,
-            self.group_ports,
         )
 
     def report(self, whole: bool = False) -> TaskReport:
@@ -275,22 +268,6 @@ class HostedFramework:
         return not self.runs and not self.executors
 
 
-class _HostAccess(Access):
-    """Among several teams, an executor's use of shared bounds counts for its owner's team. `owner_of` returns the
-    principal of a container's framework, or an empty one."""
-
-    def __init__(self, owner_of: Callable[[ContainerId], str]) -> None:
-        self._owner_of = owner_of
-        super().__init__()
-
-    def home_of(self, principal: str) -> str:
-        if principal.startswith(EXECUTOR_PRINCIPAL) and self.has_rivals:
-            owner = self._owner_of(ContainerId(principal.removeprefix(EXECUTOR_PRINCIPAL)))
-            if owner and not self.has(owner, "all"):
-                return super().home_of(owner)
-        return super().home_of(principal)
-
-
 class Workload:
     """All frameworks on this agent. `containers` holds the command tasks and executors not yet known to have ended."""
 
@@ -303,10 +280,11 @@ class Workload:
         self.revocable = Resources()
         #: Runs with an active `max_completion_ms` timer, by run id.
         self.limited: dict[ContainerId, TaskRun] = {}
-        #: The memory of each queued task that waits; only of those that arrived under an access table.
-        self.queued_bytes: dict[tuple[FrameworkId, TaskId], int] = {}
+        #: The encoded size of each run and queued task that arrived under an access table, and their sum.
+        self._sizes_bytes: dict[tuple[FrameworkId, TaskId], int] = {}
+        self.task_bytes = 0
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
-        self.access: Access = _HostAccess(self._owner_of)
+        self.access = Access()
         self.owners = SandboxOwners(self.access.home_of)
         self.relays = RelayBudget(self.access)
         self.counters = Counters()
@@ -314,11 +292,6 @@ class Workload:
         self.executor_count = 0
         self._executor_pids: dict[ContainerId, int] | None = None
         self.ended = EndedTasks(max_completed_tasks)
-
-    def _owner_of(self, container_id: ContainerId) -> str:
-        entry = self.containers.get(container_id)
-        framework = None if entry is None else self.frameworks.get(entry.framework_id)
-        return "" if framework is None else framework.info.principal
 
     def run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
         framework = self.frameworks.get(framework_id)
@@ -330,20 +303,9 @@ class Workload:
 
     def sandboxes_in_use(self) -> tuple[ContainerId, ...]:
         """The containers that run, or whose sandboxes hold the group volumes of a running task."""
-        return (*self.containers, *self.volume_keepers())
-
-    def volume_keepers(self) -> dict[ContainerId, TaskRun]:
-        """Ended container whose sandbox holds group volumes -> a running task that uses them."""
         runs = (entry for entry in self.containers.values() if isinstance(entry, TaskRun) and entry.group_container)
-        users = (run for run in runs if run.task.command is not None and run.task.command.group_volumes)
-        return {run.group_container: run for run in users if run.group_container not in self.containers}
-
-    def teams(self) -> dict[FrameworkId, str]:
-        """The team of each framework that may have sandboxes here; empty unless the access table is enforced."""
-        if not self.access.enforced:
-            return {}
-        infos = self.owners.all() | {name: framework.info for name, framework in self.frameworks.items()}
-        return {name: self.access.team_of(one.principal, min(one.roles, default="*")) for name, one in infos.items()}
+        keepers = (run.group_container for run in runs if run.task.command and run.task.command.group_volumes)
+        return tuple(dict.fromkeys((*self.containers, *keepers)))
 
     def serving(self) -> tuple[FrameworkId, ...]:
         """The hosted frameworks that are not leaving, at most MAX_TOLD."""
@@ -392,28 +354,30 @@ class Workload:
             del self.former_frameworks[next(iter(self.former_frameworks))]
         return True
 
-    def task_count_of_team(self, principal: Principal) -> int:
-        """The tasks of the principal's `timed_team`, without queued ones; 0 if it has no such team."""
-        team_of = self.access.timed_team
-        team = team_of(principal)
-        return sum(len(one.runs) for one in self.frameworks.values() if team and team_of(one.info.principal) == team)
-
     def is_full_for(self, principal: Principal, limit: int, *, executors: bool = False) -> bool:
         """Whether `limit` refuses another task, or executor, of `principal`. Teams share it by `is_full_for`, and
         their queued tasks count."""
-        count = self.executor_count if executors else self.run_count
+        if not executors:
+            owners = (self.frameworks[framework_id].info.principal for framework_id, _ in self._sizes_bytes)
+            return self.access.is_full_for(principal, len(self._sizes_bytes), limit, owners)
         if not self.access.enforced:
-            return count >= limit
-        owners = (
-            one.info.principal for one in self.frameworks.values() for _ in (one.executors if executors else one.runs)
-        )
-        queued = {} if executors else self.queued_bytes
-        waiting = (self.frameworks[framework_id].info.principal for framework_id, _ in queued)
-        return self.access.is_full_for(principal, count + len(queued), limit, chain(owners, waiting))
+            return self.executor_count >= limit
+        owners = (one.info.principal for one in self.frameworks.values() for _ in one.executors)
+        return self.access.is_full_for(principal, self.executor_count, limit, owners)
+
+    def count_task(self, framework_id: FrameworkId, task: Task) -> None:
+        """Add a run or a queued task to `task_bytes`, if the access table is enforced."""
+        if self.access.enforced:
+            self._sizes_bytes[framework_id, task.task_id] = size_bytes = len(msgspec.msgpack.encode(task))
+            self.task_bytes += size_bytes
+
+    def uncount_task(self, framework_id: FrameworkId, task_id: TaskId) -> None:
+        self.task_bytes -= self._sizes_bytes.pop((framework_id, task_id), 0)
 
     def add_run(self, framework: HostedFramework, run: TaskRun) -> None:
         framework.runs[run.task.task_id] = run
         self.run_count += 1
+        self.count_task(framework.framework_id, run.task)
         if run.task.group:
             framework.groups.setdefault(run.task.group, {})[run.task.task_id] = run
             if run.task.group_executor:
@@ -422,6 +386,7 @@ class Workload:
     def remove_run(self, framework: HostedFramework, run: TaskRun) -> None:
         if framework.runs.pop(run.task.task_id, None) is not None:
             self.run_count -= 1
+            self.uncount_task(framework.framework_id, run.task.task_id)
         if run.task.group:
             for index, name in (
                 (framework.groups, run.task.group),

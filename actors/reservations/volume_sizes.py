@@ -35,7 +35,6 @@ class Gauge:
     def __init__(self, directory: VolumeDirectory) -> None:
         self.directory = directory
         self.size_bytes = self.used_bytes = 0
-        self.limits_files = False
         #: Why `used_bytes` is only a lower bound, if that counts as overfull.
         self.incomplete = ""
         #: It may have been written to since the last scan began.
@@ -82,15 +81,11 @@ class VolumeSizes:
             if (size_bytes := Resources((volume,)).disk_bytes()) != gauge.size_bytes:
                 gauge.size_bytes = size_bytes
                 gauge.ceiling_bytes = gauge.ceiling_bytes if gauge.is_overfull else None
-                self._limit(ctx, gauge)
+                ctx.send(VOLUMES, TendVolume("limit", directory, size_bytes))
             if is_restart:
                 self._measure(ctx, gauge)
         if self._gauges and not before:
             ctx.set_timer("measure-volumes", self._interval_us)
-
-    def _limit(self, ctx: Context, gauge: Gauge) -> None:
-        gauge.limits_files = self._workload.access.has_rivals
-        ctx.send(VOLUMES, TendVolume("limit", gauge.directory, gauge.size_bytes, gauge.limits_files))
 
     def report(self) -> tuple[tuple[str, str, int], ...]:
         """The value of `Pong.volumes`."""
@@ -106,8 +101,6 @@ class VolumeSizes:
     def on_interval(self, ctx: Context, _rest: str) -> None:
         written = {gauge for _, _, gauge in self._writers()}
         for gauge in self._gauges.values():
-            if gauge.limits_files != self._workload.access.has_rivals:
-                self._limit(ctx, gauge)
             if gauge.asked_us is not None:
                 ctx.send(VOLUMES, TendVolume("measure", gauge.directory))  # the port ignores it while it scans
             elif gauge in written or gauge.is_stale or gauge.is_overfull:  # an operator may have deleted files

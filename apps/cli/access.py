@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping
 from datetime import datetime
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 import typer
 
 from ...protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
 from ...protocol.messages.access import AccessRule, AccessTable, ChangeAccess
-from ...protocol.messages.values import DiskRoom, FrameworkInfo
-from ...protocol.resources.bundle import MIB
+from ...protocol.messages.values import FrameworkInfo
 from ...protocol.validation.access import changed_table
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
@@ -42,27 +40,6 @@ UNENFORCED = {
     "cgroups": "no cgroups, so a task can take all memory and processors; see `start --check` there",
     "project-quotas": "no project quotas, so a task can fill the disk; start the agent with --disk-image SIZE",
     "xfs-allocsize": "XFS allocates ahead, so a task within its `disk` can be terminated; mount it with allocsize=64k",
-    "pid-max": "kernel.pid_max is low, so a team can take all process ids; set it to 4194304 and restart the agent",
-    "pty-max": "kernel.pty.max is low, so a team can take all terminals; set it to 1048576 and restart the agent",
-    "aio-max": "fs.aio-max-nr is low, so a task can take all of it; set it to 1099511627776 and restart the agent",
-    "file-max": "fs.file-max is low, so a task can take all open files; set it to 1099511627776 and restart the agent",
-    "socket-memory": (
-        "net.ipv4.tcp_mem or udp_mem is low, so a task's unread data can stop others' traffic; set all three numbers "
-        "of each to 17179869184 and restart the agent"
-    ),
-    "neighbours": (
-        "net.ipv4.neigh.default.gc_thresh3 is low, so a task can fill the ARP table; set it to 4194304 and restart the "
-        "agent"
-    ),
-    "fragments": (
-        "a burst of large datagrams can stop all fragmented ones; set net.ipv4.ipfrag_high_thresh to 268435456 and "
-        "net.ipv4.ipfrag_time to 2, and restart the agent"
-    ),
-    "conntrack": (
-        "net.netfilter.nf_conntrack_max is low, so a team can fill the table of connections; set it to 4194304 and "
-        "restart the agent"
-    ),
-    "conntrack-program": "a team can fill the table of connections; install conntrack and restart the agent",
     "source-ports": (
         "the offered ports overlap the source ports, 32768 to 60999, so a team can take another's port or datagrams; "
         "offer other ports"
@@ -73,10 +50,6 @@ UNENFORCED = {
 ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
 WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
 SHARED_USER = "tasks may run as root, as the agent or as another team's user; give each team its own with --users"
-NO_DISK_ROOM = (
-    "the images of {teams} teams can take requested disk; the agent needs {less_disk}a lower team_images_max_bytes, "
-    "which each team takes twice; restart it with that"
-)
 MAX_NAMES = 10
 """Hosts or principals that one warning names; the others are counted."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
@@ -123,8 +96,8 @@ def _warn_of_agents(cluster: Connection, table: AccessTable) -> None:
         note(f"warning: {_some(sharing, 'access show')}: {SHARED_USER}")
     hosts: dict[str, list[str]] = {}
     for row in cluster.query("agents"):
-        for text in _lacks_of(row, access.host_team_count) if row["state"] != "gone" else ():
-            hosts.setdefault(text, []).append(row["hostname"])
+        for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
+            hosts.setdefault(UNENFORCED.get(name, name), []).append(row["hostname"])
     for text, names in hosts.items():
         note(f"warning: {_some(sorted(names), 'agents --json')}: {text}")
 
@@ -134,16 +107,6 @@ def _without_own_user(access: Access) -> list[str]:
     uses = [(name, user) for name in sorted(access.first_roles) for user in access.grant(name).users]
     teams = Counter(user for _, user in {(access.home_of(name), user) for name, user in uses})
     return [*dict.fromkeys(name for name, user in uses if user in ("root", "0", AGENT_USER) or teams[user] > 1)]
-
-
-def _lacks_of(agent: Mapping[str, Any], teams: int) -> Iterator[str]:
-    names: list[str] = agent.get("unenforced", [])
-    yield from (UNENFORCED.get(name, name) for name in names)
-    if "disk_room" in agent and (missing_bytes := msgspec.convert(agent["disk_room"], DiskRoom).missing_bytes(teams)):
-        missing_mib = -(-missing_bytes // MIB)
-        offered_mib = sum(size for name, size in agent["resources"].items() if name.partition("(")[0] == "disk")
-        less_disk = f"a `disk` that is lower by {missing_mib} MiB, or " if missing_mib < offered_mib else ""
-        yield NO_DISK_ROOM.format(teams=teams, less_disk=less_disk)
 
 
 def _some(names: list[str], command: str) -> str:

@@ -17,8 +17,6 @@ from ...isolation.checks.probers import checks_port
 from ...isolation.composing import ComposingContainerizer
 from ...isolation.containerizer import Containerizer, ContainerizerConfig
 from ...isolation.containerizers import find
-from ...isolation.disk.ledger import DiskLedger
-from ...isolation.disk.room import disk_room
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort
 from ...isolation.host_resources import detect, measure
@@ -66,9 +64,7 @@ class AgentAssembly:
         self.config = config
         self._has_master = has_master
         self._log = log
-        low_bytes = config.agent_settings(Resources(), masters=()).disk_low_bytes
-        self.ledger = DiskLedger(config.directory("both" if has_master else "agent"), low_bytes)
-        self.downloads = Downloads(config.agent_settings(Resources(), masters=()), self.ledger)
+        self.downloads = Downloads(config.agent_settings(Resources(), masters=()))
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
@@ -77,7 +73,6 @@ class AgentAssembly:
         """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
         self.config = config
         self.downloads.settings = settings = config.agent_settings(Resources(), masters=())
-        self.ledger.low_bytes = settings.disk_low_bytes
         if self._output is not None:
             self._output.limit = OutputLimit(settings.output_file_bytes, settings.output_files)
 
@@ -107,9 +102,6 @@ class AgentAssembly:
         runtime.add_port("checks", checks)
 
         lacking = unenforced(work_dir, detected.resources, choice.name, config.containerizers)
-        room, at_start = None, config.agent_settings(Resources(), masters=())
-        if not {"cgroups", "project-quotas"} & set(lacking):
-            room = disk_room(work_dir, detected.resources, at_start, at_start.disk_low_bytes)
 
         def agent() -> Agent:
             sessions.close()  # a restarted actor knows none of them
@@ -117,8 +109,8 @@ class AgentAssembly:
             masters = (
                 (address(self._transport().node, "master"),) if self._has_master else master_addresses(config.masters)
             )
-            host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking, measured.usable_cpus)
-            settings = self.config.agent_settings(detected.resources, masters, __version__, *host, room)
+            host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking)
+            settings = self.config.agent_settings(detected.resources, masters, __version__, *host)
             if self.http is None:
                 return Agent(settings, (Accountant,))
             return self.http.agent(settings, self._transport().node)
@@ -145,8 +137,6 @@ class AgentAssembly:
             confine_all=self.config.confine_all,
             container_subnet=self.config.container_subnet,
             settings=settings,
-            ledger=self.ledger,
-            mem_bytes=resources.mem_bytes(),
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
         )
         names = ("linux" if isolation == "cgroups" else isolation, *self.config.containerizers)

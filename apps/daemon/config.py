@@ -231,8 +231,8 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
 """Setting name, as written in the file -> its parser."""
 
 _AGENTS_OWN = (
-    *("isolation", "isolation_warning", "unenforced", "disk_room", "location"),
-    *("boot_id", "processors", "moved", "http_endpoint", "docker_volumes"),
+    *("isolation", "isolation_warning", "unenforced", "location"),
+    *("boot_id", "moved", "http_endpoint", "docker_volumes"),
 )
 """Fields of AgentSettings that the daemon fills in itself."""
 

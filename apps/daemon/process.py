@@ -164,7 +164,6 @@ class Daemon:
 
         self.disk = DiskSpacePort(work_dir, self.reserve, self._disk_low_bytes())
         if self.agent is not None:
-            self.disk.ledger = self.agent.ledger
             self.disk.download_bytes = self.agent.downloads.size_bytes
         runtime.add_port("disk", self.disk)
 

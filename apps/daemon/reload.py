@@ -43,7 +43,6 @@ FIXED = {
     "agent.container_pids_limit": _AT_START,
     "agent.disk_watch_interval_ms": _AT_START,
     "agent.images_max_bytes": _AT_START,
-    "agent.team_images_max_bytes": _AT_START,
 }
 """The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""
 FIRST_START = ("initialize", "replace", "moved")

@@ -10,7 +10,6 @@ import msgspec
 from ...actors.settings import AgentSettings, MasterSettings
 from ...protocol.ids import Address
 from ...protocol.messages.location import Location
-from ...protocol.messages.values import DiskRoom
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.validation.network import DEFAULT_SUBNET, is_loopback
 from ...runtime.config_values import host_and_port, master_addresses
@@ -145,12 +144,10 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         location: Location = Location(),  # noqa: B008 (frozen)
         boot_id: str = "",
         unenforced: tuple[str, ...] = (),
-        processors: int | None = None,
-        disk_room: DiskRoom | None = None,
     ) -> AgentSettings:
         """Build the agent's settings. `resources` is everything it offers, and `masters` overrides the configured
         addresses. `isolation` is the isolation chosen on this host, `warning` a note on it for the operator,
-        `location` the location of the work directory, and `unenforced` and `disk_room` as in AgentInfo."""
+        `location` the location of the work directory, and `unenforced` as in AgentInfo."""
         return AgentSettings(
             hostname=self.hostname,
             masters=master_addresses(self.masters) if masters is None else masters,
@@ -160,10 +157,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
             isolation=isolation,
             isolation_warning=warning,
             unenforced=unenforced,
-            disk_room=disk_room,
             location=location,
             boot_id=boot_id,
-            processors=processors,
             moved=self.moved,
             http_endpoint="",
             docker_volumes=self.docker_volumes,

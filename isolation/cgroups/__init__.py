@@ -2,5 +2,5 @@
 
 `host` finds the agent's subtree, `tree` lays it out, `limits` converts a task's resources to file contents, `isolator`
 creates a cgroup for each container, `events` receives kernel notifications, and `cpu_sets` pins processors.
-Among several teams, `team_weights` and `team_memory` keep each team's containers together within their requests.
+`team_weights` gives each team's containers together the CPU weight of their requests.
 """

@@ -35,7 +35,6 @@ from .cgroup import Cgroup, CgroupError
 from .events import CgroupEvents, ForkRefused, OomKilled
 from .limits import MEM_MIN_BYTES, UNLIMITED, DeviceLimit, Limits, Write, writes_of
 from .oom_log import KernelLog
-from .team_memory import TeamMemoryIsolator
 from .team_weights import weighted_millicpus
 from .tree import CgroupTree, team_key
 from .usage import CgroupTotals
@@ -51,8 +50,7 @@ CLEANUP_S = 10.0
 
 class CgroupIsolator(BaseIsolator):
     """Manages container cgroups. `pids_limit` is the default process limit. `sandboxes` identifies the disk for I/O
-    limits when the container's own sandbox is no longer known. `memory` can postpone a higher memory limit, and
-    keep a cgroup after its cleanup.
+    limits when the container's own sandbox is no longer known.
 
     The tree must belong to this agent alone: anything in it that belongs to no container is killed.
     """
@@ -66,9 +64,7 @@ class CgroupIsolator(BaseIsolator):
         pids_limit: int = UNLIMITED,
         sandboxes: str = "/",
         find_disk: Callable[[str], Disk] = disk_of,
-        memory: TeamMemoryIsolator | None = None,
     ) -> None:
-        self._memory = memory
         self._tree = tree
         self._pids_limit = pids_limit
         self._sandboxes = sandboxes
@@ -139,7 +135,7 @@ class CgroupIsolator(BaseIsolator):
                 self._say("cgroup_not_watched", container=container_id, error=str(error))
 
     def _made(self, launch: LaunchContainer, writes: tuple[Write, ...]) -> Cgroup:
-        team = team_key(launch.team_name) if launch.has_rivals else ""
+        team = team_key(launch.team_name) if launch.team_name else ""
         try:
             return self._tree.create(launch.container_id, writes, team=team)
         except CgroupError:
@@ -164,8 +160,6 @@ class CgroupIsolator(BaseIsolator):
             return
         writes = writes_of(limits_of(launch, self._pids_limit, self._disk(launch, self._sandboxes)))
         self._check_controllers(writes)
-        if self._memory is not None and not self._memory.resize(launch):
-            writes = tuple(write for write in writes if write.file != "memory.max")
         try:
             writes = tuple(write for write in writes if not self._would_kill(cgroup, write))
             cgroup.apply(writes)
@@ -270,11 +264,7 @@ class CgroupIsolator(BaseIsolator):
 
     def cleanup(self, container_id: ContainerId) -> None:
         try:
-            cgroup = self._cgroup(container_id)
-            if self._memory is not None and self._memory.keeps(container_id):
-                cgroup.signal_kill()
-            else:
-                self._tree.destroy(cgroup, CLEANUP_S)
+            self._tree.destroy(self._cgroup(container_id), CLEANUP_S)
         except CgroupError as error:
             raise IsolatorError("spawn", str(error)) from None
         except InvalidInput:

@@ -12,7 +12,6 @@ from collections import Counter
 
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
-from ..launcher.cgroup_members import DYING_WEIGHT
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext
 from .cgroup import CgroupError
 from .limits import MILLICPUS_PER_WEIGHT, WEIGHT_MAX, Write, weight_of
@@ -30,9 +29,6 @@ class TeamWeightsIsolator(BaseIsolator):
         #: The team and the requested millicpus of each container that has not ended, and each team's sum.
         self._requests: dict[ContainerId, tuple[str, int]] = {}
         self._sums: Counter[str] = Counter()
-        #: Killed processes free their memory at their team's weight, and another team's task may be waiting.
-        self._dying: dict[ContainerId, str] = {}
-        self._timers: dict[ContainerId, asyncio.TimerHandle] = {}
         self._largest_milli = 0
 
     def start(self, watch: IsolatorContext) -> None:
@@ -55,30 +51,13 @@ class TeamWeightsIsolator(BaseIsolator):
             except OSError as error:
                 self._watch.log("team_weight_not_set", level="warning", team=team, text=str(error))
 
-    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
-        due_s, earlier = self._loop.time() + grace_ms / 1_000, self._timers.get(container_id)
-        if container_id in self._requests and (earlier is None or due_s < earlier.when()):
-            if earlier is not None:
-                earlier.cancel()
-            self._timers[container_id] = self._loop.call_at(due_s, self._on_killed, container_id)
-
-    def _on_killed(self, container_id: ContainerId) -> None:
-        with self._lock:
-            self._timers.pop(container_id, None)
-            if (request := self._requests.get(container_id)) is not None:
-                self._dying[container_id] = request[0]
-                self._write(request[0])
-
     def ended(self, container_id: ContainerId) -> Ending:
-        if (timer := self._timers.pop(container_id, None)) is not None:
-            timer.cancel()
         self.cleanup(container_id)
         return Ending()
 
     def cleanup(self, container_id: ContainerId) -> None:
         with self._lock:
             if (request := self._requests.pop(container_id, None)) is not None:
-                self._dying.pop(container_id, None)
                 self._add(request[0], -request[1])
 
     def _set(self, container_id: ContainerId, team: str, request_milli: int) -> None:
@@ -100,8 +79,6 @@ class TeamWeightsIsolator(BaseIsolator):
 
     def _write(self, team: str) -> None:
         weight = weight_of(self._sums[team] * WEIGHT_MAX * MILLICPUS_PER_WEIGHT // self._largest_milli)
-        if team in self._dying.values():
-            weight = max(weight, DYING_WEIGHT)
         cgroup = self._tree.of_team(team)
         try:
             cgroup.apply((Write("cpu", "cpu.weight", str(weight)),))
@@ -114,8 +91,5 @@ class TeamWeightsIsolator(BaseIsolator):
 
 
 def weighted_millicpus(launch: LaunchContainer) -> int:
-    """The request that gives a container its CPU weight. Revocable cpus have none. Nor have a team's pinned ones, or
-    its other containers would get that weight on the shared processors."""
-    if launch.limits.pinned_cpus and launch.has_rivals:
-        return 0
+    """The request that gives a container its CPU weight. Revocable cpus have none."""
     return (launch.resources - launch.resources.revocable()).millicpus()

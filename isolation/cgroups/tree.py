@@ -4,7 +4,7 @@
     <own>/mesos-actor-self         the agent's own processes, unless <own> is the root of the hierarchy
     <own>/mesos-actor/             the tree: has no processes; every child is a container or a team
     <own>/mesos-actor/<container>  limits and processes; a pod's cgroup contains only its members' cgroups
-    <own>/mesos-actor/_team.<team> among several teams, the parent of a team's containers, while it has any
+    <own>/mesos-actor/_team.<team> the parent of a team's containers, while it has any
 
 Two agents on a host use different subtrees or names. The layout follows from a kernel rule: a non-root cgroup that has
 processes cannot enable controllers for its children. Errors are as in cgroup.py.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import TypeVar
 
 import msgspec
@@ -167,20 +167,6 @@ def _if_there(read: Callable[[], T]) -> T | None:
         if error.errno in (errno.ENOENT, errno.ENODEV, errno.EOPNOTSUPP):
             return None
         raise
-
-
-def held_bytes(stat: Mapping[str, int]) -> int:
-    """The whole pages in a `memory.stat` that the kernel cannot reclaim without swap: those of programs, shared memory,
-    sockets and pipes. The pages of pipes need Linux 5.18."""
-    others = sum(stat.get(name, 0) for name in _KERNEL_OBJECTS) if "kernel" in stat else 0
-    return max(0, sum(stat.get(name, 0) for name in (*_PAGES, "kernel")) - others)
-
-
-def pinned_bytes(stat: Mapping[str, int]) -> int:
-    """`held_bytes`, and the kernel's small objects. `percpu` is left out: it has the removed cgroups below, which
-    cached files keep."""
-    kernel = stat["kernel"] - stat["slab_reclaimable"] - stat["percpu"] if "kernel" in stat else None
-    return sum(stat.get(name, 0) for name in _PAGES) + (stat.get("slab_unreclaimable", 0) if kernel is None else kernel)
 
 
 _PAGES = ("active_anon", "inactive_anon", "unevictable", "sock")

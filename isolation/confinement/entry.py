@@ -16,17 +16,14 @@ Fields, all optional, built by plan.fields_of:
     directories      directories to create in the container's own root if missing
     read_only        true: / is read-only
     proc, sys, dev   true: fresh /proc, /sys (read-only), minimal /dev
-    own_sys          true: without a root, a fresh /sys (read-only) that keeps the host's /sys/fs
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
     shm_bytes        size of /dev/shm
-    max_terminals    limit on the pseudo-terminals in its own /dev/pts, which it then gets also without dev
     tmp_bytes        size of a private /tmp; 0: none
     volumes          [{source, within, target, read_only}...], mounted in this order
     masked           paths to hide; missing ones are skipped
     read_only_paths  paths to make read-only
     hidden, kept     directories to cover, and those in them that stay (privacy/hiding.py)
     own_memory       with hidden: a directory to replace with an empty, writable file system in memory
-    own_copy         a directory of files to replace with a read-only copy in memory, before any volume is taken from it
     own_temporary    [sandbox, {directory: name in the sandbox}, kept paths]: a private /tmp on disk
     hidepid          with proc: it shows only the processes that the command may trace
     landlock         "required" or "optional": enter a Landlock domain
@@ -47,10 +44,9 @@ because the launcher may be older than the agent.
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from typing import Any
 
-from ..disk.exemption import within_quotas
 from ..inside import ROOT_LINKS, open_inside
 from ..launcher.spawn import SpawnError
 from ..privacy import hiding
@@ -62,8 +58,8 @@ KNOWN = frozenset(
         *("namespaces", "joined", "uid_map", "gid_map", "hostname", "loopback"),
         *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "shm_bytes", "tmp_bytes", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
-        *("hidden", "kept", "own_memory", "own_copy", "own_temporary", "own_sys", "hidepid", "landlock"),
-        *("masked", "read_only_paths", "cwd", "directories", "stop_signal", "max_terminals"),
+        *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
+        *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
     )
 )
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
@@ -96,10 +92,7 @@ def enter(fields: dict[str, Any]) -> None:
     if fields.get("loopback"):
         namespaces.loopback_up()
     if "mount" in kinds:
-        if "own_copy" in fields:
-            hiding.replace_with_copy(fields["own_copy"])
-        with within_quotas() if has_image else nullcontext():  # the image and the task choose the directories
-            mounts.furnish(fields, taken or mounts.Taken(fields))
+        mounts.furnish(fields, taken or mounts.Taken(fields))
     if "hidden" in fields:
         hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
     if "own_temporary" in fields:

@@ -71,7 +71,7 @@ class RootIsolator(BaseIsolator):
     """Confines containers. Volumes must be under one of the host directories `volume_roots`. `confine_all` also
     confines commands without a ContainerSpec. `joined` returns a bridged container's network, and is None if the agent
     has no bridge. `user_id` defaults to the agent's. A private launch cannot load an image from `hidden`, and
-    one of several teams cannot pull from `container_subnet`. `outlet` is `NetworkIsolator.outlet`."""
+    a team's cannot pull from `container_subnet`. `outlet` is `NetworkIsolator.outlet`."""
 
     name = "root"
     makes_containers = True
@@ -83,7 +83,6 @@ class RootIsolator(BaseIsolator):
         *,
         confine_all: bool = False,
         images_max_bytes: int = IMAGES_MAX_BYTES,
-        team_images_max_bytes: int | None = None,
         registries: RegistryOptions | None = None,
         user_id: int | None = None,
         joined: Callable[[ContainerId], Joined | None] | None = None,
@@ -95,7 +94,7 @@ class RootIsolator(BaseIsolator):
         # A single larger image would evict all others and still exceed the limit.
         max_image_bytes = min(MAX_IMAGE_BYTES, images_max_bytes)
         make = partial(ImageStore, max_image_bytes=max_image_bytes, unpack=unpack_apart, left_out=self._say_left_out)
-        self._caches = ImageCaches(directory / "images", make, team_images_max_bytes)
+        self._caches = ImageCaches(directory / "images", make)
         #: The store in which each container holds its image.
         self._holds: dict[str, ImageStore] = {}
         self._volume_roots = tuple(volume_roots)
@@ -157,23 +156,22 @@ class RootIsolator(BaseIsolator):
     def _registries_of(self, launch: LaunchContainer) -> Iterator[RegistryOptions]:
         """The options that keep the launch's pull away from what its team cannot reach."""
         with self._outlet(launch) as outlet, connecting_from(outlet) if outlet else nullcontext() as connect:
-            closed_subnet = self._subnet if launch.has_rivals else ""
+            closed_subnet = self._subnet if launch.team_name else ""
             yield msgspec.structs.replace(
                 self._registries, closed_subnet=closed_subnet, avoids_loopback=launch.avoids_loopback, connect=connect
             )
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
-        store = self._caches.of(launch.team_name, is_limited=launch.has_rivals)
+        store = self._caches.of(launch.team_name)
         with self._registries_of(launch) as registries:
             image = provide(store, spec, registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
         self._holds[launch.container_id] = store
-        hold = partial(store.hold, image.image_id, launch.container_id)
-        layers = hold()
+        layers = store.hold(image.image_id, launch.container_id)
         if layers is None:
             raise ImageError(f"image {spec.image!r} was collected at this very moment; launch again")
         self._collect(store)
         run = run_in_image(as_host_user(launch).command, image.config)
-        root, overlay, layers = self._rooted(layers, launch.container_id, partial(hold, is_copied=True))
+        root, overlay, layers = self._rooted(layers, launch.container_id)
         who = resolve_user(
             run.user,
             text_of(layers, "/etc/passwd", MAX_ACCOUNTS_BYTES),
@@ -216,9 +214,7 @@ class RootIsolator(BaseIsolator):
             fields={"confine": fields_of(plan)},
         )
 
-    def _rooted(
-        self, layers: RootfsPlan, container_id: ContainerId, hold_copy: Callable[[], object]
-    ) -> tuple[str, Overlay | None, RootfsPlan]:
+    def _rooted(self, layers: RootfsPlan, container_id: ContainerId) -> tuple[str, Overlay | None, RootfsPlan]:
         """Prepare the image as a root. Returns its directory, the overlay to mount (None for a copy) and its layers."""
         own = self._own(container_id)
         remove_all(own)  # left by an agent that died after preparing this launch
@@ -239,7 +235,6 @@ class RootIsolator(BaseIsolator):
                 store=layers.store, lower=layers.lower, upper=str(upper), work=str(work), user_xattr=self._rootless
             )
             return str(upper), overlay, layers
-        hold_copy()
         own.mkdir(mode=0o700, parents=True)
         copy_rootfs(layers, str(own / "root"))
         return str(own / "root"), None, RootfsPlan(str(own), (StoredLayer("root", Unpacked(0, 0)),))

@@ -125,13 +125,8 @@ def furnish(fields: dict[str, Any], taken: Taken) -> None:
             inside.attach(linux_calls.new_mount("proc", options, _DATA), "/proc")
     if fields.get("sys"):
         _sys(inside, namespaces, fields.get("joined", {}))
-    elif fields.get("own_sys"):
-        _own_sys(inside)
     if fields.get("dev"):
         _dev(inside, fields, in_user_namespace="user" in namespaces)
-    elif "max_terminals" in fields:
-        with _step("mount a private /dev/pts"):
-            inside.attach(_terminals(fields), "/dev/pts")
     if fields.get("tmp_bytes"):
         with _step("mount a private /tmp"):
             options = {"size": str(fields["tmp_bytes"]), "mode": "1777"}
@@ -231,15 +226,6 @@ def _sys(inside: Inside, namespaces: Sequence[str], joined: dict[str, str]) -> N
             inside.attach(linux_calls.new_mount("cgroup2", {}, _DATA | MOUNT_ATTR_RDONLY), "/sys/fs/cgroup")
 
 
-def _own_sys(inside: Inside) -> None:
-    """Replace the host's /sys, which shows the links of the host's network, but keep the cgroups in /sys/fs."""
-    with _step("mount a private /sys"):
-        kept = linux_calls.clone_mount(source := inside.open("/sys/fs"))
-        os.close(source)
-        inside.attach(linux_calls.new_mount("sysfs", {}, _DATA | MOUNT_ATTR_RDONLY), "/sys")
-        inside.attach(kept, "/sys/fs")
-
-
 def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> None:
     """Mount a /dev in which only the individually mounted devices work. A node that a privileged process creates there
     cannot be opened, even without a device filter."""
@@ -268,8 +254,6 @@ def _terminals(fields: dict[str, Any]) -> int:
     options = {"newinstance": "", "ptmxmode": "0666", "mode": "0620"}
     if "user" not in fields.get("namespaces", ()):
         options["gid"] = "5"  # the standard tty group, which may be unmapped in a user namespace
-    if "max_terminals" in fields:
-        options["max"] = str(fields["max_terminals"])
     return linux_calls.new_mount("devpts", options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC)
 
 

@@ -23,9 +23,6 @@ AUDIT_ARCH: Final = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
 ALLOW: Final = 0x7FFF0000
 EPERM: Final = 0x00050000 | 1
 ENOSYS: Final = 0x00050000 | 38
-EPROTONOSUPPORT: Final = 0x00050000 | 93
-EOPNOTSUPP: Final = 0x00050000 | 95
-EAFNOSUPPORT: Final = 0x00050000 | 97
 
 LAST_KNOWN: Final = 472
 """fchroot, of Linux 7.3."""
@@ -36,45 +33,6 @@ _PERSONALITIES: Final = (0x0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 _AF_VSOCK: Final = 40
 _TERMINAL_INJECTION: Final = (0x5412, 0x541C)
 """TIOCSTI and TIOCLINUX, which inject input into the terminal that a process was started from."""
-SET_ATTRIBUTES: Final = (0x401C5820, 0x40086602, 0x40046602)
-"""FS_IOC_FSSETXATTR, FS_IOC_SETFLAGS and FS_IOC32_SETFLAGS. They set a file's project, or its inheritance."""
-FILE_SETATTR: Final = 469
-"""The system call that does the same, from Linux 6.17. It has this number in every ABI."""
-_CLONE3: Final = 435
-_IO_URING_SETUP: Final = 425
-_NEW_USER_NAMESPACE: Final = 0x10000000
-_AF_UNIX, _AF_INET, _AF_INET6, _AF_NETLINK, _AF_PACKET = 1, 2, 10, 16, 17
-_SOCK_RAW, _SOCK_TYPE_MASK = 3, 0xF
-_INET_TYPES: Final = (1, 2, _SOCK_RAW)
-"""SOCK_STREAM, SOCK_DGRAM and SOCK_RAW. The others select SCTP or DCCP."""
-_INET_PROTOCOLS: Final = (0, 1, 6, 17, 58)
-"""The type's default, ICMP, TCP, UDP and ICMPv6."""
-_NETLINK_PROTOCOLS: Final = (0, 4)
-"""NETLINK_ROUTE, which getaddrinfo and getifaddrs use, and NETLINK_SOCK_DIAG."""
-_SOCKETCALL_CREATES: Final = (1, 8)
-"""SYS_SOCKET and SYS_SOCKETPAIR. socketcall passes their arguments behind a pointer."""
-
-
-class Abi(NamedTuple):
-    """An ABI's numbers, without _X32_BIT, of ioctl; clone and unshare; socket and socketpair; and socketcall."""
-
-    ioctl: tuple[int, ...]
-    cloning: tuple[int, ...]
-    sockets: tuple[int, ...]
-    socketcall: tuple[int, ...] = ()
-
-
-ABIS: Final = {
-    "x86_64": {
-        AUDIT_ARCH["x86_64"]: Abi((16, 514), (56, 272), (41, 53)),
-        0x40000003: Abi((54,), (120, 310), (359, 360), (102,)),
-    },
-    "aarch64": {
-        AUDIT_ARCH["aarch64"]: Abi((29,), (220, 97), (198, 199)),
-        0x40000028: Abi((54,), (120, 337), (281, 288)),
-    },
-}
-"""Machine -> each ABI that it runs."""
 
 
 class Call(NamedTuple):
@@ -158,7 +116,7 @@ JUDGED: Final = (
 """Calls filtered by their arguments. clone3 passes them behind a pointer, so it gets ENOSYS and callers fall back to
 clone."""
 
-_LOAD, _RETURN, _AND, _JUMP = 0x20, 0x06, 0x54, 0x05
+_LOAD, _RETURN = 0x20, 0x06
 _IF_EQUAL, _IF_GREATER, _IF_AT_LEAST, _IF_SET = 0x15, 0x25, 0x35, 0x45
 _NUMBER, _ARCH, _ARGUMENTS = 0, 4, 16
 
@@ -189,70 +147,6 @@ def default_program(capabilities: Collection[str], machine: str) -> bytes:
         block = _judgement(call.name)
         program += [(_IF_EQUAL, 0, len(block), number), *block]
     return _packed([*program, (_RETURN, 0, 0, ALLOW)])
-
-
-def with_team_rules(program: bytes, machine: str) -> bytes:
-    """Return a filter that denies three things, and leaves other calls to `program`, or allows them if that is empty.
-    `machine` must be in ABIS.
-
-    - Setting file attributes, by which a file's owner could take it out of its project quota. The error is that of a
-      file system without attributes, which programs expect.
-    - New user namespaces, whose mounts and devices use up tables that the whole host shares.
-    - Rare kinds of sockets, whose buffers a cgroup may not count and network/socket_memory.py does not measure. The
-      errors are those of a kernel without them. io_uring and socketcall could create them unseen by the filter.
-    """
-    unsupported = (_RETURN, 0, 0, EOPNOTSUPP)
-    requests: _Block = [(_LOAD, 0, 0, _ARGUMENTS + 8)]
-    for request in SET_ATTRIBUTES:
-        requests += [(_IF_EQUAL, 0, 1, request), unsupported]
-    flags = [(_LOAD, 0, 0, _ARGUMENTS), (_IF_SET, 0, 1, _NEW_USER_NAMESPACE), (_RETURN, 0, 0, EPERM)]
-    socketcall = [(_LOAD, 0, 0, _ARGUMENTS), *_if_among(_SOCKETCALL_CREATES, [(_RETURN, 0, 0, ENOSYS)])]
-    first: _Block = []
-    for arch, abi in ABIS[machine].items():
-        block = [
-            *_for_calls((FILE_SETATTR,), [unsupported]),
-            *_for_calls(abi.ioctl, requests),
-            *_for_calls((_CLONE3, _IO_URING_SETUP), [(_RETURN, 0, 0, ENOSYS)]),
-            *_for_calls(abi.cloning, flags),
-            *_for_calls(abi.sockets, _socket_rules()),
-            *_for_calls(abi.socketcall, socketcall),
-        ]
-        first += [(_LOAD, 0, 0, _ARCH), (_IF_EQUAL, 0, len(block), arch), *block]
-    return _packed(first) + (program or _packed([(_RETURN, 0, 0, ALLOW)]))
-
-
-def _for_calls(numbers: tuple[int, ...], block: _Block) -> _Block:
-    """Instructions that run `block` for the calls with these numbers, and skip it for others."""
-    return [(_LOAD, 0, 0, _NUMBER), (_AND, 0, 0, _X32_BIT - 1), *_if_among(numbers, block)]
-
-
-def _if_among(values: tuple[int, ...], block: _Block) -> _Block:
-    """Instructions that run `block` if the loaded value is one of `values`."""
-    return _unless_among(values, [(_JUMP, 0, 0, len(block))]) + block
-
-
-def _unless_among(values: tuple[int, ...], block: _Block) -> _Block:
-    """Instructions that run `block` unless the loaded value is one of `values`."""
-    return [*((_IF_EQUAL, len(values) - 1 - i + len(block), 0, value) for i, value in enumerate(values)), *block]
-
-
-def _socket_rules() -> _Block:
-    """Instructions that refuse the rare kinds of sockets. Raw and packet sockets need a capability anyway."""
-    family, protocol = (_LOAD, 0, 0, _ARGUMENTS), (_LOAD, 0, 0, _ARGUMENTS + 16)
-    refuse = [(_RETURN, 0, 0, EPROTONOSUPPORT)]
-    inet = [
-        (_LOAD, 0, 0, _ARGUMENTS + 8),
-        (_AND, 0, 0, _SOCK_TYPE_MASK),
-        *_unless_among(_INET_TYPES, refuse),
-        *_unless_among((_SOCK_RAW,), [protocol, *_unless_among(_INET_PROTOCOLS, refuse)]),
-    ]
-    return [
-        family,
-        *_unless_among((_AF_UNIX, _AF_INET, _AF_INET6, _AF_NETLINK, _AF_PACKET), [(_RETURN, 0, 0, EAFNOSUPPORT)]),
-        *_if_among((_AF_INET, _AF_INET6), inet),
-        family,
-        *_if_among((_AF_NETLINK,), [protocol, *_unless_among(_NETLINK_PROTOCOLS, refuse)]),
-    ]
 
 
 def _packed(program: _Block) -> bytes:

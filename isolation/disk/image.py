@@ -16,11 +16,13 @@ from pathlib import Path
 
 from ...protocol.errors import ConfigError
 from ...runtime.work_directory import IMAGE_FILE
-from .limit import BYTES_PER_INODE, shown_size
+from .limit import shown_size
 from .quota import why_no_quotas
 
 TIMEOUT_S = 240.0
 """Limit on each program, below the start timeout of the systemd unit."""
+BYTES_PER_INODE = 4_096
+"""The image has an inode for each block, so that small files cannot use them up before the space."""
 _UNFINISHED = f"{IMAGE_FILE}.new"
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 # With -m 0, all that the agent offers is available to tasks. Discards would punch holes into the image.

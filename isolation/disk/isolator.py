@@ -7,21 +7,18 @@ scanned every `interval_s` and can exceed its limit between scans. A task that r
 In both modes the limit is checked periodically, and at the container's exit if the usage is known. A limit lowered
 below current usage takes effect only after usage drops, so shrinking never kills a container.
 
-A team's task cannot remove its files from the project (privacy/plan.py), which also counts its writes to its image.
-Among several teams, the ledger (ledger.py) sets its quota, which can be lower than a limit that was not requested.
-Any other task can, as their owner, so every WALK_EVERY-th check of a project also scans the sandbox. Other writes
-outside the sandbox are not counted.
+A task can take its files out of the project, as their owner, so every WALK_EVERY-th check of a project also scans the
+sandbox. Writes outside the sandbox are not counted.
 
 Source: Mesos src/slave/containerizer/mesos/isolators/posix/disk.cpp, xfs/disk.cpp.
 """
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
 import threading
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
 
@@ -39,16 +36,14 @@ from ..pipeline.isolator import (
     IsolatorContext,
     IsolatorError,
     Limitation,
-    Wait,
 )
-from ..pipeline.paths import directory_name, roots_of, sandbox_of, sandboxes_of
+from ..pipeline.paths import sandbox_of, sandboxes_of
 from ..pipeline.records import ContainerRecords
-from .ledger import DiskLedger
-from .limit import TEAM_PROJECTS, disk_limitation
+from .limit import disk_limitation
 from .projects import DiskProjects
 from .quota import ProjectQuotas
 from .scanner import Look, LoopSchedule, Round, Schedule, Target
-from .usage import DiskUsage, measured
+from .usage import DiskUsage
 
 INTERVAL_S = 15.0
 """(Mesos: --container_disk_watch_interval, 15 s.)"""
@@ -70,32 +65,16 @@ class DiskRecord(msgspec.Struct, frozen=True):
     """The project id; 0 if the sandbox is scanned instead."""
     limitation: str = ""
     """Why the container was killed; empty if it was not."""
-    root_bytes: int = 0
-    """The part of the project's usage that its image had at the launch."""
-    team_name: str = ""
-    has_default_disk: bool = False
-    """These two are as in LaunchContainer."""
-    keeper: ContainerId = ContainerId("")
-    """The container whose sandbox holds the group volumes of this one."""
-
-    @property
-    def requested_bytes(self) -> int:
-        return 0 if self.has_default_disk else self.wanted_bytes or 0
 
 
-class _Kept:
+class _Kept(msgspec.Struct):
     """A container that has a limit, or may get one: an executor grows with its tasks."""
 
-    __slots__ = ("has_ended", "is_forgotten", "looks", "record", "running", "used_bytes")
-
-    def __init__(self, record: DiskRecord) -> None:
-        self.record = record
-        self.running = self.has_ended = False
-        #: Only kept because its sandbox holds the group volumes of a running container.
-        self.is_forgotten = False
-        #: Usage at the last check.
-        self.used_bytes = 0
-        self.looks = 0
+    record: DiskRecord
+    running: bool = False
+    used_bytes: int = 0
+    """Usage at the last check."""
+    looks: int = 0
 
 
 class DiskIsolator(BaseIsolator):
@@ -108,13 +87,11 @@ class DiskIsolator(BaseIsolator):
         work_dir: Path,
         interval_s: float = INTERVAL_S,
         *,
-        ledger: DiskLedger | None = None,
         schedule: Callable[[], Schedule] = LoopSchedule,
         open_quotas: Callable[[str], ProjectQuotas] = ProjectQuotas,
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._interval_s = interval_s
-        self._ledger = ledger
         self._new_schedule = schedule
         self._open_quotas = open_quotas
         self._records = ContainerRecords(self._work_dir / "disk", DiskRecord)
@@ -122,8 +99,6 @@ class DiskIsolator(BaseIsolator):
         self._lock = threading.Lock()
         #: Bounded by the containerizer's limit. The lock guards the map and its entries.
         self._kept: dict[ContainerId, _Kept] = {}
-        #: Keeper -> the teams' containers that use its group volumes, and have not ended.
-        self._members: dict[ContainerId, set[ContainerId]] = {}
         self._timer: TimerHandle | None = None
         self._round: Round | None = None
 
@@ -133,19 +108,13 @@ class DiskIsolator(BaseIsolator):
         self._schedule = self._new_schedule()
         self._records.start()
         for record in self._records.read():
-            self._add(record)
+            self._kept[record.container_id] = _Kept(record)
         used = [kept.record.project for kept in self._kept.values() if kept.record.project]
         try:
-            self._projects = DiskProjects(quotas := self._open_quotas(str(sandboxes_of(self._work_dir))), used)
+            self._projects = DiskProjects(self._open_quotas(str(sandboxes_of(self._work_dir))), used)
         except (InvalidInput, OSError) as error:
             text = f"sandboxes are looked at every {self._interval_s:g} s instead"
             self._watch.log("disk_not_counted", why=str(error), text=text)
-            self._ledger = None
-            return
-        if self._ledger is not None:
-            self._ledger.use(quotas)
-            for one in (kept.record for kept in self._kept.values() if kept.record.project in TEAM_PROJECTS):
-                self._ledger.restore(one.project, one.team_name, one.requested_bytes, one.limit_bytes, one.root_bytes)
 
     def close(self) -> None:
         if self._timer is not None:
@@ -160,60 +129,21 @@ class DiskIsolator(BaseIsolator):
 
     # -- launching and limits ---------------------------------------------------------------------------------------
 
-    def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
-        """Make a team's sandbox a project at once: its other tasks can write there, also after a failed launch."""
-        wanted = launch.resources.disk_bytes() or None
-        if self._projects is None or (wanted is None and not launch.executor):
-            return None
-        with self._setting_limit():
-            project, name = self._projects.give_to_team(sandbox), launch.container_id
-            record = DiskRecord(name, os.fsencode(sandbox), wanted, wanted, project, team_name=launch.team_name)
-            keeper = launch.group_container if launch.command.group_volumes else record.keeper
-            kept = self._add(replace(record, has_default_disk=launch.has_default_disk, keeper=keeper))
-            wait = None if self._ledger is None else self._ledger.open(project, launch, sandbox)
-            if self._ledger is None:
-                self._projects.limit(project, wanted)
-            self._records.write(name, kept.record)
-            return wait
-
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         wanted = launch.resources.disk_bytes() or None
         if wanted is None and not launch.executor:
             return Contribution()
-        if self._projects is not None and launch.has_rivals:
-            self._add_root(self._projects, launch.container_id)
-            return Contribution()
-        with self._setting_limit():
-            kept = self._add(DiskRecord(launch.container_id, os.fsencode(sandbox), wanted, wanted))
-            if self._projects is not None:
-                kept.record = replace(kept.record, project=self._projects.give(sandbox, wanted))
-            self._records.write(launch.container_id, kept.record)
+        try:
+            with self._lock:
+                record = DiskRecord(launch.container_id, os.fsencode(sandbox), wanted, wanted)
+                kept = self._kept[launch.container_id] = _Kept(record)
+                if self._projects is not None:
+                    kept.record = replace(record, project=self._projects.give(sandbox, wanted))
+                self._records.write(launch.container_id, kept.record)
+        except OSError as error:
+            reason = "full" if error.errno in _FULL else "spawn"
+            raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None
         return Contribution()
-
-    def _add_root(self, projects: DiskProjects, container_id: ContainerId) -> None:
-        """Charge the writes to a team's image to its project. What the image has now does not count for the limit."""
-        root = roots_of(self._work_dir) / directory_name("container_id", container_id)
-        if not root.exists():
-            return
-        with _as_launch_error():  # the loop needs the lock, and a copied image may have millions of files
-            found = measured(str(root))
-        with self._setting_limit():
-            if (kept := self._kept.get(container_id)) is None or kept.has_ended:
-                return
-            record = kept.record = replace(kept.record, root_bytes=found.used_bytes)
-            if self._ledger is None:
-                projects.limit(record.project, record.limit_bytes, record.root_bytes)
-            else:
-                self._ledger.add_existing(record.project, found.used_bytes, found.entries + 1)
-            self._records.write(container_id, record)
-        with _as_launch_error():
-            projects.assign(str(root), record.project)
-
-    @contextlib.contextmanager
-    def _setting_limit(self) -> Iterator[None]:
-        """Hold the lock, and turn an OSError into the launch's IsolatorError."""
-        with _as_launch_error(), self._lock:
-            yield
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         kept = self._kept.get(container_id)
@@ -224,17 +154,17 @@ class DiskIsolator(BaseIsolator):
             self._look_later()
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
-        wanted, is_default = launch.resources.disk_bytes() or None, launch.has_default_disk
+        wanted = launch.resources.disk_bytes() or None
         with self._lock:
             kept = self._kept.get(container_id)
             if kept is None and wanted is not None:
                 kept = self._take_up(container_id, launch)
-            if kept is None or (kept.record.wanted_bytes, kept.record.has_default_disk) == (wanted, is_default):
+            if kept is None or kept.record.wanted_bytes == wanted:
                 return
             limit = kept.record.limit_bytes
             grows = wanted is None or (limit is not None and wanted >= limit)
             try:
-                self._change(kept, wanted, wanted if grows else limit, is_default)
+                self._change(kept, wanted, wanted if grows else limit)
             except OSError as error:
                 raise IsolatorError("spawn", f"disk: the limit cannot be changed: {error}") from None
             counted = self._counted(kept)
@@ -251,14 +181,12 @@ class DiskIsolator(BaseIsolator):
         kept.running = True
         return kept
 
-    def _change(self, kept: _Kept, wanted: int | None, limit: int | None, is_default: bool) -> None:
+    def _change(self, kept: _Kept, wanted: int | None, limit: int | None) -> None:
         """Change the limit, completely or not at all. Raises OSError."""
         before = kept.record
-        after = replace(before, wanted_bytes=wanted, limit_bytes=limit, has_default_disk=is_default)
-        if self._ledger is not None and before.project in TEAM_PROJECTS:
-            self._ledger.resize(before.project, after.requested_bytes, limit, before.root_bytes)
-        elif self._projects is not None and before.project and limit != before.limit_bytes:
-            self._projects.limit(before.project, limit, before.root_bytes)
+        after = replace(before, wanted_bytes=wanted, limit_bytes=limit)
+        if self._projects is not None and before.project and limit != before.limit_bytes:
+            self._projects.limit(before.project, limit)
         self._records.write(after.container_id, after)
         kept.record = after
 
@@ -285,9 +213,9 @@ class DiskIsolator(BaseIsolator):
     def _target(self, kept: _Kept) -> Target:
         record = kept.record
         kept.looks += 1
-        counted, is_fixed = None, record.project in TEAM_PROJECTS
-        if self._projects is not None and record.project and (kept.looks % WALK_EVERY or is_fixed):
-            counted = partial(self._projects.used_bytes, record.project, record.root_bytes)
+        counted = None
+        if self._projects is not None and record.project and kept.looks % WALK_EVERY:
+            counted = partial(self._projects.used_bytes, record.project)
         assert record.wanted_bytes is not None
         return Target(record.container_id, os.fsdecode(record.sandbox), record.wanted_bytes, counted)
 
@@ -323,7 +251,7 @@ class DiskIsolator(BaseIsolator):
         if wanted is None or wanted == limit or usage.incomplete or usage.used_bytes > wanted:
             return
         try:
-            self._change(kept, wanted, wanted, kept.record.has_default_disk)
+            self._change(kept, wanted, wanted)
         except OSError as error:
             self._watch.log("disk_limit_not_lowered", "warning", container=kept.record.container_id, error=str(error))
 
@@ -350,7 +278,7 @@ class DiskIsolator(BaseIsolator):
         if self._projects is None or not kept.record.project:
             return None
         try:
-            return self._projects.used_bytes(kept.record.project, kept.record.root_bytes)
+            return self._projects.used_bytes(kept.record.project)
         except OSError:
             return None
 
@@ -360,10 +288,6 @@ class DiskIsolator(BaseIsolator):
             if kept is None:
                 return Ending()
             kept.running = False
-            try:
-                self._retire(kept)
-            except OSError as error:  # the cleanup repeats it
-                self._watch.log("disk_limit_not_lowered", "warning", container=container_id, error=str(error))
             limit, counted = kept.record.limit_bytes, self._counted(kept)
             if not kept.record.limitation and limit is not None and counted is not None:
                 limitation = disk_limitation(limit, DiskUsage(counted, 0))
@@ -376,47 +300,12 @@ class DiskIsolator(BaseIsolator):
             kept = self._kept.get(container_id)
             if kept is None:
                 return
-            self._retire(kept)
-            kept.is_forgotten = True
-            for name in dict.fromkeys((container_id, kept.record.keeper)):
-                if (one := self._kept.get(name)) is not None and one.is_forgotten and not self._keeps_volumes(one):
-                    self._records.remove(name)
-                    del self._kept[name]
-                    if self._projects is not None and one.record.project:
-                        self._projects.take_back(one.record.project)
-
-    def _retire(self, kept: _Kept) -> None:
-        """End the container's request, and stop all writes to its sandbox once no group volume there is in use. The
-        team's other tasks can reach it. Raises OSError."""
-        kept.has_ended = True
-        self._members.get(kept.record.keeper, set()).discard(kept.record.container_id)
-        if not self._members.get(kept.record.keeper):
-            self._members.pop(kept.record.keeper, None)
-        for one in (kept, self._kept.get(kept.record.keeper, kept)):
-            if self._ledger is not None and one.has_ended and self._keeps_volumes(one):
-                self._ledger.resize(one.record.project, 0, one.record.limit_bytes, one.record.root_bytes)
-            elif self._ledger is not None and one.has_ended:
-                self._ledger.close(one.record.project)
-
-    def _keeps_volumes(self, kept: _Kept) -> bool:
-        return kept.record.container_id in self._members
-
-    def _add(self, record: DiskRecord) -> _Kept:
-        if record.keeper:
-            self._members.setdefault(record.keeper, set()).add(record.container_id)
-        kept = self._kept[record.container_id] = _Kept(record)
-        return kept
+            self._records.remove(container_id)
+            del self._kept[container_id]
+            if self._projects is not None and kept.record.project:
+                self._projects.take_back(kept.record.project)
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         exists = set(kept)
         with self._lock:
             return [container_id for container_id in self._kept if container_id not in exists]
-
-
-@contextlib.contextmanager
-def _as_launch_error() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        reason = "full" if error.errno in _FULL else "spawn"
-        raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None

@@ -12,19 +12,11 @@ from .usage import DiskUsage
 
 FIRST_PROJECT, LAST_PROJECT = 5_000, 10_000
 """Project ids that are the agent's own (Mesos: --xfs_project_range)."""
-IMAGE_PROJECTS = range(1 << 28, 1 << 29)
-"""Project ids of teams' image stores."""
-TEAM_PROJECTS = range(1 << 29, 1 << 30)
-"""Project ids of teams' sandboxes. There are more than any team can use up."""
 FIRST_VOLUME_PROJECT, LAST_VOLUME_PROJECT = 1 << 30, (1 << 32) - 2
 """A volume's project id is the first plus its directory's inode number. So it is unique on its disk, unrecorded."""
 HEADROOM_BYTES = 10 << 20
 """The gap between the limit and the hard quota. A container whose usage is in the gap is killed (as in Mesos with
 --xfs_kill_containers). Without the gap, an exactly full sandbox would look the same as one that needs more."""
-VOLUME_HEADROOM_BYTES = 64 << 10
-"""The same gap for a team's volume. With it, the smallest volume has limits too: 0 bytes or files is no limit."""
-BYTES_PER_INODE = 4_096
-"""A volume or a team's sandbox may have one file for this much of its quota. A file with content takes as much."""
 MAX_NAME = 200
 """Reported directory names are cut to this many trailing characters."""
 _MIB = 1 << 20

@@ -6,17 +6,14 @@ import contextlib
 import os
 import stat
 from collections.abc import Iterable
-from pathlib import Path
 
 from ..images.directory import Parts, Tree
 from ..inside import open_inside
-from .limit import BYTES_PER_INODE, HEADROOM_BYTES, TEAM_PROJECTS, ProjectIds
-from .quota import ProjectQuotas, QuotaError
+from .limit import HEADROOM_BYTES, ProjectIds
+from .quota import ProjectQuotas
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""
-PROBE_STEP = 1_000_003
-"""The distance between the ids tried for a team's sandbox. Its neighbours' ids are probably in use."""
 MAX_DEPTH = 100
 """Maximum directory depth of the files fetched into a sandbox, as in usage.py."""
 
@@ -45,17 +42,6 @@ class DiskProjects:
             except BaseException:
                 self.take_back(project)
                 raise
-        return project
-
-    def give_to_team(self, sandbox: str) -> int:
-        """Like `give`, for a team's container, whose limits the caller sets. Raises OSError, also if no id is free."""
-        # Ids follow inode numbers, which are reused. So the limits of removed sandboxes do not accumulate.
-        inode = Path(sandbox).stat().st_ino
-        ids = (TEAM_PROJECTS[(inode + tries * PROBE_STEP) % len(TEAM_PROJECTS)] for tries in range(MAX_TRIES))
-        if not (project := next((one for one in ids if not self._quotas.used_inodes(one)), 0)):
-            raise OSError(f"{MAX_TRIES} project ids for {sandbox} are in use")
-        self.limit(project, None)
-        self.assign(sandbox, project)
         return project
 
     def _empty(self) -> int:
@@ -89,36 +75,16 @@ class DiskProjects:
                         finally:
                             os.close(file)
 
-    def limit(self, project: int, limit_bytes: int | None, root_bytes: int = 0) -> None:
-        """Set the hard quota to the limit plus `root_bytes` and headroom; None removes it. Raises OSError."""
-        quota_bytes = 0 if limit_bytes is None else limit_bytes + root_bytes + HEADROOM_BYTES
-        self._quotas.set_limit(project, quota_bytes, quota_bytes // BYTES_PER_INODE if project in TEAM_PROJECTS else 0)
+    def limit(self, project: int, limit_bytes: int | None) -> None:
+        """Set the hard quota to the limit plus headroom; None removes it. Raises OSError."""
+        self._quotas.set_limit(project, 0 if limit_bytes is None else limit_bytes + HEADROOM_BYTES)
 
-    def used_bytes(self, project: int, root_bytes: int = 0) -> int:
-        """The usage above `root_bytes`. Raises OSError."""
-        return max(0, self._quotas.used_bytes(project) - root_bytes)
+    def used_bytes(self, project: int) -> int:
+        """Return the project's usage. Raises OSError."""
+        return self._quotas.used_bytes(project)
 
     def take_back(self, project: int) -> None:
-        """Release the project. Files left in the sandbox are no longer limited, unless they are a team's: its other
-        tasks can still write there."""
-        if project in TEAM_PROJECTS:
-            return
+        """Release the project. Files left in the sandbox are no longer limited."""
         with contextlib.suppress(OSError):
             self._quotas.set_limit(project, 0)
         self._ids.release(project)
-
-
-def charged_bytes(sandbox: str) -> int | None:
-    """The usage of a team's sandbox, with its deleted files and its root. None if it has no such project. Raises
-    OSError."""
-    try:
-        quotas = ProjectQuotas(sandbox)
-    except QuotaError:
-        return None
-    with contextlib.closing(quotas):
-        return charge_of(quotas, project) if (project := quotas.project()) in TEAM_PROJECTS else None
-
-
-def charge_of(quotas: ProjectQuotas, project: int) -> int:
-    """The project's bytes, or BYTES_PER_INODE for each of its files if that is more. Raises OSError."""
-    return max(quotas.used_bytes(project), quotas.used_inodes(project) * BYTES_PER_INODE)

@@ -22,7 +22,7 @@ from ...protocol.errors import InvalidInput
 _QUOTACTL_FD = 443
 """The system call's number, the same on every architecture."""
 _Q_GETQUOTA, _Q_SETQUOTA, _PROJECT = 0x800007, 0x800008, 2
-_BLOCK_LIMITS, _INODE_LIMITS = 1, 4
+_BLOCK_LIMITS = 1
 _DQBLK = struct.Struct("=8QI4x")
 """struct if_dqblk: hard and soft limit in units, bytes in use, the same for inodes, two times, valid-field flags."""
 UNIT_BYTES = 1_024
@@ -31,11 +31,7 @@ _GET_XATTR, _SET_XATTR = 0x801C581F, 0x401C5820
 _FSXATTR = struct.Struct("=5I8x")
 """struct fsxattr: flags, two sizes, project, one size more."""
 _INHERIT = 0x200
-_FREE_EOFBLOCKS = 0x8080583A
-_EOFBLOCKS = struct.Struct("=5I108x")
-"""struct xfs_fs_eofblocks: version, flags, user, group, project."""
-_BY_PROJECT = 8
-_XFS_MAGIC, _TMPFS_MAGIC = 0x58465342, 0x01021994
+_XFS_MAGIC = 0x58465342
 _STATFS_LONGS = 32
 """More than struct statfs has. Its first field is the file system's type."""
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -72,39 +68,15 @@ class ProjectQuotas:
         """The project of the directory `path`; 0 if it has none. Raises OSError."""
         return _attributes(self._descriptor)[3]
 
-    def set_limit(self, project: int, limit_bytes: int, limit_inodes: int = 0) -> None:
-        """Set the project's hard limits; 0 removes one. Raises OSError."""
+    def set_limit(self, project: int, limit_bytes: int) -> None:
+        """Set the project's hard limit; 0 removes it. Raises OSError."""
         units = -(-limit_bytes // UNIT_BYTES)
-        limits = _DQBLK.pack(units, 0, 0, limit_inodes, 0, 0, 0, 0, _BLOCK_LIMITS | _INODE_LIMITS)
+        limits = _DQBLK.pack(units, 0, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS)
         self._quotactl(_Q_SETQUOTA, project, ctypes.create_string_buffer(limits, _DQBLK.size))
-
-    def finish_removals(self, project: int) -> None:
-        """Wait until the project's removed files are freed, unless they are open. XFS frees them in the background.
-        Raises OSError. (fs/xfs/xfs_icache.c `xfs_blockgc_free_space`)"""
-        if self.used_inodes(project) and is_xfs(Path(self._path)):
-            fcntl.ioctl(self._descriptor, _FREE_EOFBLOCKS, _EOFBLOCKS.pack(1, _BY_PROJECT, 0, 0, project))
-
-    def used_inodes(self, project: int) -> int:
-        """The number of the project's files, also deleted ones that are open. Raises OSError."""
-        return self._read(project)[5]
 
     def used_bytes(self, project: int) -> int:
         """The project's current usage. Raises OSError."""
         return self._read(project)[2]
-
-    def limit_bytes(self, project: int) -> int:
-        """The project's limit; 0 if it has none. Raises OSError."""
-        return self._read(project)[0] * UNIT_BYTES
-
-    def usage(self, project: int) -> tuple[int, int]:
-        """The project's bytes and files. Raises OSError."""
-        found = self._read(project)
-        return found[2], found[5]
-
-    def both_limits(self, project: int) -> tuple[int, int]:
-        """The project's limits on bytes and files; 0 if it has none. Raises OSError."""
-        found = self._read(project)
-        return found[0] * UNIT_BYTES, found[3]
 
     def _read(self, project: int) -> tuple[int, ...]:
         block = ctypes.create_string_buffer(_DQBLK.size)
@@ -128,16 +100,6 @@ def why_no_quotas(path: Path) -> str:
     return ""
 
 
-def is_xfs(path: Path) -> bool:
-    """Whether `path` is on an XFS. Raises OSError."""
-    return _magic_of(path) == _XFS_MAGIC
-
-
-def is_in_memory(path: Path) -> bool:
-    """Whether `path`, which need not exist yet, is on a tmpfs. Raises OSError."""
-    return _magic_of(next(one for one in (path, *path.parents) if one.exists())) == _TMPFS_MAGIC
-
-
 def _magic_of(path: Path) -> int:
     found = (ctypes.c_long * _STATFS_LONGS)()
     if _LIBC.statfs(os.fsencode(path), found):
@@ -149,7 +111,7 @@ def _magic_of(path: Path) -> int:
 def allocates_ahead(path: Path) -> bool:
     """Whether `path` is on an XFS that gives a growing file up to twice its size, which counts as used for minutes.
     Raises OSError."""
-    if not is_xfs(path):
+    if _magic_of(path) != _XFS_MAGIC:
         return False
     device = path.stat().st_dev
     mounts = (line.split() for line in Path("/proc/self/mountinfo").read_text(errors="replace").splitlines())

@@ -119,8 +119,8 @@ class Schedule(Protocol):
 
     def now_s(self) -> float: ...
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle: ...
-    def on_thread(self, work: Callable[[], T], then: Callable[[T], None], queue: str = "") -> None:
-        """Call `work` on the thread, then `then` with its result on the loop. A named `queue` has its own threads."""
+    def on_thread(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+        """Call `work` on the thread, then `then` with its result on the loop."""
 
     def close(self) -> None: ...
 
@@ -139,8 +139,8 @@ class LoopSchedule:
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle:
         return self._loop.call_later(delay_s, fn)
 
-    def on_thread(self, work: Callable[[], T], then: Callable[[T], None], queue: str = "") -> None:
-        self._threads.run(work, then, queue)
+    def on_thread(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+        self._threads.run(work, then)
 
     def close(self) -> None:
         self._closed = True

@@ -8,46 +8,40 @@ written.
 
 from __future__ import annotations
 
-import time
-from collections import Counter
+import os
 from collections.abc import Callable, Mapping
-from functools import partial
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.ids import Address, ContainerId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
-    DiskShortage,
     DiskSpace,
     LookAtDisk,
     MeasureSandboxes,
     ReportCondition,
     SandboxSize,
     SandboxSizes,
-    TolerateShortage,
 )
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.senders import Sender, may_send
 from ...runtime.reserve import Reserve, is_full, remedy
 from ..pipeline.paths import sandbox_of
 from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
-from .ledger import UNLIMITED_BYTES, DiskLedger, space_of
-from .leftovers import leftover_bytes
 from .limit import shown_name, shown_size
-from .projects import charged_bytes
 from .scanner import Look, LoopSchedule, Round, Schedule, Target
 from .usage import DiskUsage
 
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""
-BALANCE_S, SHORT_BALANCE_S = 1.0, 0.25
-"""Intervals between the ledger's balances: normally, and during a shortage."""
-BALANCING_SHARE = 10
-"""Balances take at most one part in this many of the time."""
-ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((MeasureSandboxes, LookAtDisk, TolerateShortage), Sender.PORT)
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((MeasureSandboxes, LookAtDisk), Sender.PORT)
+
+
+def space_of(path: Path) -> Space:
+    """Return the space of the file system that holds `path`. Raises OSError."""
+    found = os.statvfs(path)
+    unit = found.f_frsize
+    return Space(found.f_blocks * unit, found.f_bavail * unit, found.f_files, found.f_favail)
 
 
 class DiskSpacePort:
@@ -69,9 +63,6 @@ class DiskSpacePort:
         self.low_bytes = low_bytes
         self.download_bytes: Callable[[Path], int] = lambda _sandbox: 0
         """Returns the size of a sandbox's download, which counts for it although it is outside."""
-        self.ledger: DiskLedger | None = None
-        """The agent's ledger, which this port balances and reports on."""
-        self._is_balancing = self._is_short = False
         self._space = space
         self._is_full = is_full
         self._new_schedule = schedule
@@ -81,7 +72,6 @@ class DiskSpacePort:
         self._timer: TimerHandle | None = None
         self._round: Round | None = None
         self._found: list[SandboxSize] = []
-        self._leftover_bytes: dict[ContainerId, int] = {}
         self._sandboxes: dict[ContainerId, str] = {}
         self._closed = self._read_only = False
 
@@ -100,8 +90,6 @@ class DiskSpacePort:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
         elif isinstance(message, MeasureSandboxes):
             self._measure(sender, message)
-        elif isinstance(message, TolerateShortage) and self.ledger is not None:
-            self.ledger.is_tolerated = message.is_tolerated
         elif isinstance(message, LookAtDisk):
             self._refused = self._asked = True
             if self._timer is not None:
@@ -144,9 +132,6 @@ class DiskSpacePort:
                 self._reserve_s = now_s + RESERVE_AGAIN_S  # do not take the released space back immediately
             self._last, self._last_s = now, now_s
         self._tell_read_only(self._reserve.read_only)
-        if not self._is_balancing and self.ledger is not None and self.ledger.is_used:
-            self._is_balancing = True
-            self._balance(self.ledger)
         self._timer = self._outlet.call_later(int(wait_s * 1_000_000), self._look)
 
     def _tell_space(self, listener: Address, now: Space) -> None:
@@ -177,29 +162,6 @@ class DiskSpacePort:
         self._reserve_s = now_s
         self._reserve_whole = self._reserve.take()
 
-    # -- requests ---------------------------------------------------------------------------------------------------
-
-    def _balance(self, ledger: DiskLedger) -> None:
-        def work() -> tuple[DiskShortage | OSError | None, float]:
-            began_s = time.thread_time()
-            try:
-                return ledger.balance(), time.thread_time() - began_s
-            except OSError as error:
-                return error, 0
-
-        def then(done: tuple[DiskShortage | OSError | None, float]) -> None:
-            report, took_s = done
-            if isinstance(report, OSError):
-                self._outlet.log("disk_not_looked_at", "warning", path=str(self._work_dir), error=str(report))
-            elif report is not None and (self._is_short or report.free < report.wanted):
-                self._is_short = report.free < report.wanted
-                self._outlet.send(local("agent"), report)
-            wait_s = max(SHORT_BALANCE_S if self._is_short else BALANCE_S, BALANCING_SHARE * took_s)
-            self._outlet.call_later(int(wait_s * 1_000_000), partial(self._balance, ledger))
-
-        if not self._closed:
-            self._schedule.on_thread(work, then, "ledger")  # a scan can wait for a task's lock
-
     # -- sandboxes --------------------------------------------------------------------------------------------------
 
     def _measure(self, sender: Address, message: MeasureSandboxes) -> None:
@@ -207,26 +169,19 @@ class DiskSpacePort:
         if self._round is not None:
             return
         targets = []
-        try:
-            leftovers = leftover_bytes(self._work_dir)
-        except OSError as error:
-            self._outlet.log("disk_not_looked_at", "warning", path=str(self._work_dir), error=str(error))
-            leftovers = Counter()
         for framework_id, container_id in message.containers:
             try:
                 sandbox = sandbox_of(self._work_dir, framework_id, container_id)
             except InvalidInput:
                 continue  # an invalid id has no sandbox
-            counted = partial(self._charged_bytes, container_id, sandbox, leftovers)
-            targets.append(Target(container_id, sandbox, UNLIMITED_BYTES if message.is_brief else 0, counted))
+            targets.append(Target(container_id, sandbox, 0))
         self._found, self._sandboxes = [], {one.container_id: one.sandbox for one in targets}
         self._round = Round(targets)
         self._schedule.on_thread(self._round.step, lambda looks: self._on_looked(sender, looks))
 
     def _on_looked(self, sender: Address, looks: list[Look]) -> None:
         for name, usage in looks:
-            size = _size(name, usage, self.download_bytes(Path(self._sandboxes[name])), self._last)
-            self._found.append(replace(size, leftover_bytes=self._leftover_bytes.pop(name, 0)))
+            self._found.append(_size(name, usage, self.download_bytes(Path(self._sandboxes[name]))))
         assert self._round is not None
         if not self._round.done:
             self._schedule.on_thread(self._round.step, lambda more: self._on_looked(sender, more))
@@ -234,23 +189,15 @@ class DiskSpacePort:
         self._round = None
         self._outlet.send(sender, SandboxSizes(tuple(self._found)))
 
-    def _charged_bytes(self, container_id: ContainerId, sandbox: str, leftovers: Counter[int]) -> int | None:
-        """The usage of a team's container. Any of a user's may hold its `leftovers`, so the first takes them."""
-        if (used_bytes := charged_bytes(sandbox)) is None:
-            return None
-        self._leftover_bytes[container_id] = leftovers.pop(Path(sandbox).stat().st_uid, 0)
-        return used_bytes + self._leftover_bytes[container_id]
 
-
-def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int, space: Space) -> SandboxSize:
+def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int) -> SandboxSize:
     where = f", {shown_size(usage.biggest_bytes)} of it in its directory {shown_name(usage.biggest)}"
     files = f" in {usage.entries} files" if usage.entries else ""
     text = shown_size(usage.used_bytes) + files + (where if usage.biggest_bytes else "")
     text += f", and more that cannot be measured, because {usage.incomplete}" if usage.incomplete else ""
     text += f", and a download of {shown_size(download_bytes)}" if download_bytes else ""
     used_bytes = usage.used_bytes + download_bytes
-    inode_bytes = space.inodes and space.size_bytes // space.inodes
-    return SandboxSize(container_id, used_bytes, usage.entries, text, bool(usage.incomplete), inode_bytes)
+    return SandboxSize(container_id, used_bytes, usage.entries, text)
 
 
 def _told(work_dir: Path, now: Space, what: Lacking, missing: int) -> DiskSpace:

@@ -16,7 +16,7 @@ from pathlib import Path
 from ...protocol.errors import ConfigError, InvalidInput
 from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
+from ...protocol.messages.operations import TendVolume, VolumeTended
 from ...protocol.ports import Outlet
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import checkpointed
@@ -24,16 +24,12 @@ from ...protocol.senders import Sender, may_send
 from ..pipeline.threads import Threads
 from ..pipeline.volume_paths import directory_of
 from ..removal import remove_tree
-from .ledger import CLOSED
-from .leftovers import remove_project
 from .limit import (
     FIRST_VOLUME_PROJECT,
     HEADROOM_BYTES,
     LAST_VOLUME_PROJECT,
-    VOLUME_HEADROOM_BYTES,
 )
 from .quota import ProjectQuotas, QuotaError
-from .room import inode_bytes_of
 from .usage import measured
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
@@ -70,23 +66,10 @@ class VolumesPort:
             self._answer(sender, self._tend(message))
         elif message not in self._busy:
             self._busy.add(message)
-            if message.action == "delete":
-                self._close_quota(message.directory)
             if self._threads is None:
                 self._threads = Threads(asyncio.get_running_loop(), 1, "volumes", lambda: self._threads is None)
             queue = f"{message.action} {message.directory.role.partition('/')[0]}"
             self._threads.run(partial(self._tend, message), partial(self._answer, sender), queue)
-
-    def _close_quota(self, volume: VolumeDirectory) -> None:
-        """End a destroyed volume's writes and its request (ledger.py) now: its removal can take any time."""
-        try:
-            with closing(ProjectQuotas(str(directory_of(self._work_dir, volume)))) as quotas:
-                if (project := quotas.project()) >= FIRST_VOLUME_PROJECT:
-                    quotas.set_limit(project, *CLOSED)
-        except (QuotaError, FileNotFoundError):
-            return  # it has no quota, or is gone
-        except (InvalidInput, OSError) as error:
-            self._outlet.log("volume_not_limited", "warning", volume=volume.volume_id, text=str(error))
 
     def _answer(self, agent: Address, answer: VolumeTended) -> None:
         self._busy.discard(answer.request)
@@ -99,14 +82,14 @@ class VolumesPort:
                 usage = measured(str(path))
                 return VolumeTended(request, used_bytes=usage.used_bytes, incomplete=usage.incomplete)
             if request.action == "limit":
-                _limit(path, request.size_bytes, request.limits_files)
+                _limit(path, request.size_bytes)
             elif request.action == "create":
                 for folder in (*reversed(path.parents[:3]), path):  # not the disk itself, which must exist
                     if not folder.is_dir():
                         folder.mkdir(mode=0o700 if folder == path else 0o711)
                         _sync(folder.parent)
             elif os.path.lexists(path):
-                if not remove_project(self._work_dir, path, partial(remove_tree, stop=lambda: self._is_closed)):
+                if not remove_tree(path, lambda: self._is_closed):
                     return VolumeTended(request, f"{path} cannot be removed")
                 _sync(path.parent)
         except (InvalidInput, OSError) as error:
@@ -123,7 +106,7 @@ class VolumesPort:
             threads.close()
 
 
-def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
+def _limit(path: Path, size_bytes: int) -> None:
     """Set the volume's project quota, if its disk has them. Raises OSError.
 
     Only an empty directory joins its project: files cannot be renamed from one project into another.
@@ -138,10 +121,7 @@ def _limit(path: Path, size_bytes: int, limits_files: bool) -> None:
             project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
             if project > LAST_VOLUME_PROJECT:
                 raise OSError(f"{path} gets no project quota: its inode number is too large")
-            # Among teams, the headroom of many small volumes must not take what others have requested.
-            quota_bytes = size_bytes + (VOLUME_HEADROOM_BYTES if limits_files else HEADROOM_BYTES)
-            inodes = max(1, quota_bytes // inode_bytes_of(path.parent))  # the volume itself would report its quota
-            quotas.set_limit(project, quota_bytes, inodes if limits_files else 0)
+            quotas.set_limit(project, size_bytes + HEADROOM_BYTES)
             if quotas.project() != project:  # a listing waits for the directory's lock, which a task can hold
                 with os.scandir(descriptor) as entries:
                     if next(entries, None) is None:

@@ -33,14 +33,12 @@ from ..pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
 from ..pipeline.fetch_target import FetchError
 from .engine import Engine, EngineError
 from .spec import (
-    TEAM_LABEL,
     create_parameters,
     mounted_secrets,
     persistent_mounts,
     spec_of,
     volume_error,
 )
-from .team_share import TeamShare
 
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""
@@ -80,7 +78,7 @@ class ContainerThread:
         name: str,
         sandbox: str,
         tell: Callable[[str, Any], None],
-        share: TeamShare,
+        pulls: threading.Semaphore,
         launch: LaunchContainer | None = None,
         extra: dict[str, str] | None = None,
     ) -> None:
@@ -89,15 +87,14 @@ class ContainerThread:
         self._name = name
         self._sandbox = sandbox
         self._tell = tell
-        self._share = share
-        self._is_paced = False
+        self._pulls = pulls
         self._launch = launch
         self._extra = extra or {}
         #: Set when the launch is cancelled; nothing is started afterwards.
         self.cancelled = threading.Event()
         #: Set by a kill. The exit then does not wait for all output, because another task may need the resources.
         self.killed = threading.Event()
-        #: When output was last added, or the pause after that ends.
+        #: When output was last added.
         self._copied_s = 0.0
         #: Set when the agent shuts down; the container keeps running.
         self.closed = threading.Event()
@@ -164,7 +161,9 @@ class ContainerThread:
                 rights,
                 launch.resources.disk_bytes(),
                 self._options.sources._replace(
-                    private=launch.private, has_rivals=launch.has_rivals, avoids_loopback=launch.avoids_loopback
+                    private=launch.private,
+                    connects_as_user=bool(launch.team_name),
+                    avoids_loopback=launch.avoids_loopback,
                 ),
                 launch.principal,
             )
@@ -184,7 +183,7 @@ class ContainerThread:
             return name
         if spec.pull == "never":
             raise LaunchFailed("fetch", f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-        while not self._share.pulls.acquire(timeout=0.2):
+        while not self._pulls.acquire(timeout=0.2):
             self._stop_if_cancelled()
         try:
             self._stop_if_cancelled()
@@ -196,7 +195,7 @@ class ContainerThread:
                 loaded = self._engine.load(file, self.cancelled)
             return name or loaded
         finally:
-            self._share.pulls.release()
+            self._pulls.release()
 
     def _check_volumes(self, parameters: dict[str, Any]) -> None:
         """Resolve symlinks in the volume paths, and reject paths that the operator has not allowed."""
@@ -214,7 +213,7 @@ class ContainerThread:
             problem = volume_error(msgspec.structs.replace(volume, host_path=real), self._options.volume_roots)
             if problem is None and not os.path.lexists(real):
                 problem = f"volume: 'host_path' {volume.host_path!r} does not exist on this host"
-            if problem is None and launch.has_rivals and (place := _changeable_parent(Path(real))):
+            if problem is None and launch.team_name and (place := _changeable_parent(Path(real))):
                 problem = (
                     f"volume: other users than the agent's can write to {place}, and could replace {real} with a link"
                     " before Docker Engine mounts it; mount that directory itself, or use the type 'linux'"
@@ -260,7 +259,6 @@ class ContainerThread:
         if state is None:
             return
         self._tell("started", state)
-        self._is_paced = bool(state.labels.get(TEAM_LABEL))
         logs = [threading.Thread(target=self._copy_log, args=(engine_id, stream), daemon=True) for stream in STREAMS]
         for log in logs:
             log.start()
@@ -331,11 +329,8 @@ class ContainerThread:
                     view = memoryview(new)
                     while view:
                         view = view[file.write(view) :]
-                    pause_s = self._share.pause_s() if self._is_paced else 0
                     if new:
-                        self._copied_s = max(self._copied_s, time.monotonic() + pause_s)
-                    if pause_s:
-                        self.closed.wait(pause_s)
+                        self._copied_s = time.monotonic()
 
 
 def rights_of(user: str) -> tuple[int, int, Reader] | None:

@@ -11,15 +11,14 @@ grace period, unless `init` is enabled.
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
-from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
-from ...protocol.fair_bounds import is_full_for
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -50,15 +49,15 @@ from .limits import engine_update
 from .spec import (
     CONTAINER_LABEL,
     FRAMEWORK_LABEL,
-    TEAM_LABEL,
     EngineState,
     agent_key,
     engine_name,
     exited_of,
 )
-from .team_share import TeamShare
 from .threads import EngineCalls
 
+MAX_PULLS = 4
+"""Images fetched at the same time; the others wait."""
 MAX_CONTAINERS = 1_000
 """Maximum tracked containers, with three threads each. Further launches fail."""
 MAX_WAITING = 10_000
@@ -69,8 +68,7 @@ MAX_MEASUREMENTS_WAITING = 4
 class _Container:
     """`exit` is set when it has ended, `state` once it was started; neither: it is being prepared."""
 
-    def __init__(self, recovery: int, team: str = "") -> None:
-        self.team = team
+    def __init__(self, recovery: int) -> None:
         self.watch: ContainerThread | None = None
         self.state: EngineState | None = None
         self.exit: ContainerExited | None = None
@@ -122,7 +120,7 @@ class DockerContainerizer:
         self._listed = False
         self._away = ""
         self._waiting: list[Message] = []
-        self._shares = WeakValueDictionary[str, TeamShare]()
+        self._pulls = threading.Semaphore(MAX_PULLS)
         self._measuring = 0
 
     # -- the port ---------------------------------------------------------------------------------------------------
@@ -190,7 +188,6 @@ class DockerContainerizer:
     # -- launching --------------------------------------------------------------------------------------------------
 
     def _on_launch(self, message: LaunchContainer) -> None:
-        teams = (one.team for one in self._containers.values())
         container_id = message.container_id
         failed = self._ends.failed(container_id)
         known = self._containers.get(container_id)
@@ -201,7 +198,7 @@ class DockerContainerizer:
                 self._ends.tell(ContainerStarted(container_id, known.state.pid))
             if known.exit is not None:
                 self._ends.tell(known.exit)
-        elif is_full_for(message.team, len(self._containers), MAX_CONTAINERS, teams):
+        elif len(self._containers) >= MAX_CONTAINERS:
             self._fail(container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, its bound")
         else:
             self._launch(message)
@@ -226,24 +223,22 @@ class DockerContainerizer:
         if message.executor and self._executor_environment is not None:
             extra = self._executor_environment(container_id)
         self._found.pop(container_id, None)
-        self._begin(container_id, engine_name(self._key, container_id), sandbox, message.team, message, extra)
+        self._begin(container_id, engine_name(self._key, container_id), sandbox, message, extra)
 
     def _begin(
         self,
         container_id: ContainerId,
         name: str,
         sandbox: str,
-        team: str,
         launch: LaunchContainer | None,
         extra: dict[str, str] | None = None,
     ) -> _Container:
-        container = _Container(self._recoveries, team)
-        share = self._shares.setdefault(team, TeamShare())
+        container = _Container(self._recoveries)
 
         def tell(kind: str, what: Any) -> None:
             self._calls.on_loop(lambda: self._on_watch(container_id, container, kind, what))
 
-        container.watch = ContainerThread(self._open, self._options, name, sandbox, tell, share, launch, extra)
+        container.watch = ContainerThread(self._open, self._options, name, sandbox, tell, self._pulls, launch, extra)
         self._containers[container_id] = container
         container.watch.begin()
         return container
@@ -409,7 +404,7 @@ class DockerContainerizer:
         if not wanted or state.has_ended:
             container = self._containers[container_id] = _Container(self._recoveries)
         else:
-            container = self._begin(container_id, state.engine_id, sandbox, state.labels.get(TEAM_LABEL, ""), None)
+            container = self._begin(container_id, state.engine_id, sandbox, None)
         container.state = state
         if not wanted:
             self._make_orphan(container_id, container)

@@ -34,8 +34,6 @@ from .limits import engine_limits, engine_ulimits
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container sees its sandbox (Mesos: the same)."""
 CONTAINER_LABEL, FRAMEWORK_LABEL, AGENT_LABEL = "mesos-actor.container", "mesos-actor.framework", "mesos-actor.agent"
-TEAM_LABEL = "mesos-actor.team"
-"""Empty unless there are several teams. It is always set, because an image could bring its own."""
 MAX_NAME = 63
 _NETWORKS = {"host": "host", "none": "none", "own": "bridge", BRIDGE: "bridge"}
 _UNSAFE = re.compile(r"[^a-zA-Z0-9_.-]").sub
@@ -194,7 +192,6 @@ def _labels(launch: LaunchContainer, key: str) -> dict[str, str]:
         CONTAINER_LABEL: launch.container_id,
         FRAMEWORK_LABEL: launch.framework_id,
         AGENT_LABEL: key,
-        TEAM_LABEL: launch.team if launch.has_rivals else "",
     }
 
 

@@ -19,10 +19,9 @@ _TEAMS = "teams"
 
 class ImageCaches:
     """The stores `root` and `root/teams/DIGEST`, which `make` constructs. Thread-safe. Methods may block on the disk,
-    and raise ImageError or OSError. `team_max_bytes` limits each team's store."""
+    and raise ImageError or OSError."""
 
-    def __init__(self, root: Path, make: Callable[[Path], ImageStore], team_max_bytes: int | None = None) -> None:
-        self._team_max_bytes = team_max_bytes
+    def __init__(self, root: Path, make: Callable[[Path], ImageStore]) -> None:
         self._root = root
         self._make = make
         self._lock = threading.Lock()
@@ -35,13 +34,10 @@ class ImageCaches:
         for path in (self._root, *(self._root / _TEAMS).glob("*")):
             self._at(path)
 
-    def of(self, team_name: str, *, is_limited: bool = True) -> ImageStore:
-        """Return the team's store, after creating it if needed, and set or lift its limit. An empty name means no team,
-        and no limit."""
+    def of(self, team_name: str) -> ImageStore:
+        """Return the team's store, after creating it if needed. An empty name means no team."""
         digest = hashlib.sha256(team_name.encode(errors="replace")).hexdigest()[:32]
-        store = self._at(self._root / _TEAMS / digest if team_name else self._root)
-        store.team_max_bytes = self._team_max_bytes if team_name and is_limited else None
-        return store
+        return self._at(self._root / _TEAMS / digest if team_name else self._root)
 
     def _at(self, path: Path) -> ImageStore:
         with self._lock:

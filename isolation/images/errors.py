@@ -8,8 +8,6 @@ from ...protocol.errors import InvalidInput
 
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
-TEAM_FIX = "end tasks of this team that use other images or their files, or raise the agent's team_images_max_bytes"
-
 
 class ImageError(InvalidInput):
     """An image cannot be used. The message gives the image, the affected part and the reason."""

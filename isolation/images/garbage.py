@@ -7,13 +7,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ...protocol.container_settings import ContainerSettings
-
 IMAGES_MAX_BYTES = 20 << 30
 """Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""
-TEAM_DISK_SHARE = 8
-"""By default a team's images take at most one part in this many of the file system, and two while one is unpacked. A
-team's tasks may request three quarters."""
 
 
 class ImageFacts(msgspec.Struct, frozen=True):
@@ -22,19 +17,11 @@ class ImageFacts(msgspec.Struct, frozen=True):
     used_ns: int
     """When it was last used."""
     held: bool
-    record_bytes: int = 0
-    """What it takes besides its layers."""
 
 
 class LayerFacts(msgspec.Struct, frozen=True):
     diff_id: str
     size_bytes: int
-
-
-def team_max_bytes(disk_bytes: int | None, settings: ContainerSettings) -> int:
-    """The limit on one team's images, on a file system of that size; None if it is unknown."""
-    share_bytes = disk_bytes // TEAM_DISK_SHARE if disk_bytes else settings.images_max_bytes
-    return settings.team_images_max_bytes or min(settings.images_max_bytes, share_bytes)
 
 
 def to_remove(
@@ -50,7 +37,6 @@ def to_remove(
     uses = Counter(diff_id for image in images for diff_id in set(image.layers))
     unused = [diff_id for diff_id in sizes if not uses[diff_id]]
     left_bytes = sum(sizes.values()) - sum(sizes[diff_id] for diff_id in unused)
-    left_bytes += sum(image.record_bytes for image in images)
     gone = []
     for image in sorted(images, key=lambda image: (image.used_ns, image.image_id)):
         if left_bytes <= max_bytes:
@@ -58,7 +44,6 @@ def to_remove(
         if image.held:
             continue
         gone.append(image.image_id)
-        left_bytes -= image.record_bytes
         for diff_id in sorted(set(image.layers)):
             uses[diff_id] -= 1
             if not uses[diff_id] and diff_id in sizes:

@@ -32,9 +32,7 @@ def provide(
     reference = parse_image_reference(spec.image)
     name = str(reference)
     if reference.is_on_disk:
-        with store.scratch_limit() as max_bytes:
-            source = disk_source(reference, reader, str(scratch) if scratch else None, sandbox, max_bytes)
-            return store.add(source, name, cancelled)
+        return store.add(disk_source(reference, reader, str(scratch) if scratch else None, sandbox), name, cancelled)
     # An image referenced by digest never changes.
     found = store.find(name) if spec.pull != "always" or reference.digest else None
     if found is not None:

@@ -6,7 +6,7 @@
     s/NUMBER                 a short symlink to a layer's fs/, because mount options must fit in one page
     images/HEX.json          configuration and layers; the mtime is the image's last use
     names/DIGEST.json        reference -> image
-    holds/CONTAINER          the image that a container uses, and ` copy` if its root is a copy of it
+    holds/CONTAINER          the image that a container uses
     empty/                   a second layer for single-layer read-only overlays, which need two
     staging/                 unfinished work; emptied at startup
 
@@ -23,7 +23,7 @@ import os
 import tempfile
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import TypeVar
 
@@ -33,12 +33,10 @@ from ...runtime.checksummed import Unusable, seal, unseal
 from ..pipeline.paths import directory_name
 from ..removal import remove_all
 from .blob import checked_digest
-from .disk import MAX_ARCHIVE_BYTES
-from .errors import TEAM_FIX, Cancelled, ImageError, from_os_error
+from .errors import Cancelled, ImageError, from_os_error
 from .garbage import ImageFacts, LayerFacts, to_remove
 from .layer import LayerOrder, Unpack, unpack_here
 from .manifest import ImageConfig
-from .project import add_to_project, evicted_bytes
 from .rootfs import RootfsPlan, StoredLayer
 from .source import ImageSource, LayerBlob
 from .unpack import Unpacked, UnpackLimits, checked_record_bytes
@@ -46,11 +44,8 @@ from .unpack import Unpacked, UnpackLimits, checked_record_bytes
 MAX_IMAGE_BYTES = 64 << 30
 """Maximum unpacked size of one image."""
 MAX_NAMES = 100_000
-MAX_TEAM_NAMES = 1_000
-"""A team's store forgets its oldest names above this number. Their images are then looked up again."""
 LOCK_PAUSE_S = 0.05
 """Delay between attempts to acquire the unpack lock."""
-_COPY = " copy"
 _MAGIC = b"mactimg\n"
 _VERSION = 1
 T = TypeVar("T")
@@ -105,11 +100,6 @@ class ImageStore:
         self._root = root.absolute()
         self._limits = limits or UnpackLimits()
         self._max_image_bytes = max_image_bytes
-        #: For a team's store: the limit on the images in use, and on their copies.
-        self.team_max_bytes: int | None = None
-        #: What the team's evicted layers still took at the latest unpack or collection. It counts as in use.
-        self._evicted_bytes = 0
-        self._decompressing = threading.Lock()
 
     def open(self) -> None:
         """Create missing directories and remove leftovers of a crash. Raises ImageError."""
@@ -153,15 +143,6 @@ class ImageStore:
             yield
         finally:
             os.close(descriptor)
-
-    @contextlib.contextmanager
-    def scratch_limit(self) -> Iterator[int]:
-        """Yield the size to which a tarball may be decompressed. A team decompresses one at a time."""
-        if self.team_max_bytes is None:
-            yield MAX_ARCHIVE_BYTES
-            return
-        with self._decompressing:
-            yield min(MAX_ARCHIVE_BYTES, self.team_max_bytes // 2)
 
     # -- finding ----------------------------------------------------------------------------------------------------
 
@@ -219,17 +200,13 @@ class ImageStore:
             with self._unpacking(cancelled), self._staging() as staging:
                 new: dict[str, Unpacked] = {}
                 size_bytes = record_bytes = 0
-                room_bytes = self._make_room(found.layers, staging)
                 for layer in found.layers:
                     known = self._layer(layer.diff_id)
                     if known is None and layer.diff_id not in new:
-                        new[layer.diff_id] = self._unpack(source, layer, staging, reference, cancelled, room_bytes)
-                        if room_bytes is not None:
-                            room_bytes -= new[layer.diff_id].size_bytes
+                        new[layer.diff_id] = self._unpack(source, layer, staging, reference, cancelled)
                     unpacked = known.unpacked if known else new[layer.diff_id]
                     size_bytes += unpacked.size_bytes
-                    if room_bytes is not None:
-                        record_bytes = checked_record_bytes(unpacked, f"image {reference!r}", record_bytes)
+                    record_bytes = checked_record_bytes(unpacked, f"image {reference!r}", record_bytes)
                     if size_bytes > self._max_image_bytes:
                         raise ImageError(f"image {reference!r}: more than {self._max_image_bytes} bytes, the bound")
                 diff_ids = tuple(layer.diff_id for layer in found.layers)
@@ -245,22 +222,6 @@ class ImageStore:
         finally:
             source.close()
 
-    def _make_room(self, layers: Iterable[LayerBlob], staging: Path) -> int | None:
-        """Return what new layers of a team may take. Their size is unknown, so first evict down to half of the limit.
-        That must happen here: `collect` does nothing while a team keeps unpacking."""
-        if self.team_max_bytes is None:
-            return None
-        adds_layers = not all(self._layer(layer.diff_id) for layer in layers)
-        (evicted := staging / "evicted").mkdir()
-        with self._locked():
-            self._collect(self.team_max_bytes // (2 if adds_layers else 1), evicted)
-            for name in sorted((self._root / "names").iterdir(), key=os.path.getmtime)[:-MAX_TEAM_NAMES]:
-                name.unlink()
-        remove_all(evicted)
-        with self._locked():
-            self._evicted_bytes = evicted_bytes(self._root, self._size_bytes)
-            return max(0, self.team_max_bytes - self._held_bytes(self._holds()) - self._evicted_bytes)
-
     @contextlib.contextmanager
     def _staging(self) -> Iterator[Path]:
         staging = Path(tempfile.mkdtemp(dir=self._root / "staging"))
@@ -270,26 +231,18 @@ class ImageStore:
             remove_all(staging)
 
     def _unpack(
-        self,
-        source: ImageSource,
-        layer: LayerBlob,
-        staging: Path,
-        reference: str,
-        cancelled: threading.Event,
-        room_bytes: int | None,
+        self, source: ImageSource, layer: LayerBlob, staging: Path, reference: str, cancelled: threading.Event
     ) -> Unpacked:
         what = f"image {reference!r}: layer {layer.diff_id[:19]}"
         files = staging / layer.diff_id.replace(":", "-") / "fs"
         files.mkdir(parents=True, mode=0o700)
-        if room_bytes is not None:
-            add_to_project(self._root, files)
         order = LayerOrder(
             what=what,
             path=str(files),
             digest=layer.digest,
             size_bytes=layer.size_bytes,
             diff_id=layer.diff_id,
-            limits=msgspec.structs.replace(self._limits, room_bytes=room_bytes),
+            limits=self._limits,
         )
         with source.open(layer) as stream:
             return self._unpack_layer(stream, order, cancelled)
@@ -333,42 +286,17 @@ class ImageStore:
 
     # -- using ------------------------------------------------------------------------------------------------------
 
-    def hold(self, image_id: str, container_id: str, *, is_copied: bool = False) -> RootfsPlan | None:
+    def hold(self, image_id: str, container_id: str) -> RootfsPlan | None:
         """Protect the image from collection until `release`, even across restarts. Returns its root file system plan,
-        or None if the image is not stored. Raises ImageError if the team's limit has no room for it or for its copy."""
+        or None if the image is not stored."""
         with self._locked():
             image = self.get(image_id)
             if image is None:
                 return None
             path = self._root / "holds" / directory_name("container_id", container_id)
-            text = image_id
-            if self.team_max_bytes is not None:
-                text, holds = image_id + _COPY * is_copied, self._holds()
-                is_free = not is_copied and text in holds
-                needed = 0 if is_free else self._held_bytes([*holds, text]) + self._evicted_bytes * is_copied
-                if needed > self.team_max_bytes:
-                    what = "a copy of this image, which overlayfs cannot mount" if is_copied else "this image"
-                    raise ImageError(f"with {what}, {needed} bytes are in use; {TEAM_FIX} ({self.team_max_bytes})")
-            path.write_text(text)
+            path.write_text(image_id)
             os.utime(self._image_path(image_id))
             return self._plan(image)
-
-    def _holds(self) -> list[str]:
-        return [path.read_text(errors="replace") for path in (self._root / "holds").iterdir()]
-
-    def _held_bytes(self, holds: list[str]) -> int:
-        """The size of the held layers, records and copies. A damaged hold counts nothing."""
-        layers: set[str] = set()
-        own_bytes = 0
-        for text, count in Counter(holds).items():
-            if self._is_here(image_id := text.removesuffix(_COPY)) and (image := self.get(image_id)):
-                layers.update(image.layers)
-                own_bytes += self._record_bytes(image_id) + (count * image.size_bytes if text != image_id else 0)
-        return own_bytes + sum(record.unpacked.size_bytes for record in map(self._layer, layers) if record)
-
-    def _record_bytes(self, image_id: str) -> int:
-        """The space of an image's record, which holds its configuration. It counts only for a team."""
-        return 0 if self.team_max_bytes is None else self._image_path(image_id).stat().st_blocks * 512
 
     def release(self, container_id: str) -> None:
         """Release the container's image. Call after the container and its mounts are gone."""
@@ -400,24 +328,20 @@ class ImageStore:
         unreferenced layers. Does nothing during an unpack."""
         try:
             with self._unpacking(None), self._staging() as staging, self._locked():
-                if self.team_max_bytes is not None:
-                    self._evicted_bytes = evicted_bytes(self._root, self._size_bytes)
-                return self._collect(min(max_bytes, self.team_max_bytes or max_bytes), staging)
+                return self._collect(max_bytes, staging)
         except Cancelled:
             with self._locked():
                 return Collected((), 0, self._size_bytes(), busy=True)
 
     def _facts(self) -> tuple[list[ImageFacts], list[LayerFacts]]:
-        held = {text.removesuffix(_COPY) for text in self._holds()}
+        held = {path.read_text(errors="replace") for path in (self._root / "holds").iterdir()}
         all_held = any(not self._is_here(image_id) for image_id in held)  # a damaged hold could mean any image
         images = []
         for path in (self._root / "images").iterdir():
             image = self._read(path, StoredImage)
             if image is not None:
                 used_ns, is_held = path.stat().st_mtime_ns, all_held or image.image_id in held
-                images.append(
-                    ImageFacts(image.image_id, image.layers, used_ns, is_held, self._record_bytes(image.image_id))
-                )
+                images.append(ImageFacts(image.image_id, image.layers, used_ns, is_held))
             else:
                 path.unlink()  # outdated or damaged; recreated on demand
         layers = []

@@ -21,7 +21,7 @@ import threading
 import msgspec
 
 from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from .errors import FULL_ERRNOS, TEAM_FIX, Cancelled, ImageError
+from .errors import FULL_ERRNOS, Cancelled, ImageError
 from .tar import (
     BLOCK,
     CHARACTER,
@@ -42,8 +42,8 @@ OPAQUE_XATTRS = ("trusted.overlay.opaque", "user.overlay.opaque")
 
 IMPLIED_MODE = 0o755
 DISK_BLOCK_BYTES = 4_096
-MAX_RECORD_BYTES = 4 << 20
-"""Limit on the `Unpacked` of all layers of a team's image. The agent's own process decodes them for each launch."""
+MAX_RECORD_BYTES = 16 << 20
+"""Limit on the `Unpacked` of all layers of an image. The agent's own process decodes them for each launch."""
 _CHUNK_BYTES = 1 << 20
 _ZEROS = bytes(_CHUNK_BYTES)
 _CAPABILITY = "security.capability"
@@ -61,8 +61,6 @@ class UnpackLimits(msgspec.Struct, frozen=True):
     """Compression ratio, checked above `ratio_floor_bytes`. Real layers reach about 20; gzip's maximum is 1,032."""
     ratio_floor_bytes: int = 2 << 30
     """Large, because databases, disk images and /var/log/lastlog preallocate space with zeros."""
-    room_bytes: int | None = None
-    """What its team's images may still take of the disk; None: it has no team."""
 
 
 class Unpacked(msgspec.Struct, frozen=True):
@@ -168,11 +166,8 @@ class LayerUnpacker:
             tuple(sorted("/".join(parts) for parts in self._hiding)),
             tuple(sorted("/".join(parts) for parts in self._only_hiding)),
         )
-        if self._limits.room_bytes is None:
-            return unpacked
-        self._disk_bytes += checked_record_bytes(unpacked, self._what)
-        self._check_room()
-        return msgspec.structs.replace(unpacked, size_bytes=self._disk_bytes)
+        checked_record_bytes(unpacked, self._what)
+        return unpacked
 
     def _error(self, entry: Entry, text: str, full: bool = False) -> ImageError:
         return ImageError(f"{self._what}: entry {entry.name[:200]!r}: {text}", full)
@@ -187,11 +182,6 @@ class LayerUnpacker:
         if self._content_bytes > self._limits.max_bytes:
             raise self._error(entry, f"with it, more than {self._limits.max_bytes} bytes, the bound for one layer")
         self._disk_bytes += DISK_BLOCK_BYTES + entry.size_bytes + -entry.size_bytes % DISK_BLOCK_BYTES
-        self._check_room()
-
-    def _check_room(self) -> None:
-        if (room_bytes := self._limits.room_bytes) is not None and self._disk_bytes > room_bytes:
-            raise ImageError(f"{self._what}: it needs more than the {room_bytes} bytes that are left; {TEAM_FIX}")
 
     # -- one entry --------------------------------------------------------------------------------------------------
 
@@ -239,9 +229,6 @@ class LayerUnpacker:
         return parts
 
     def _imply(self, parts: Parts) -> None:
-        if self._limits.room_bytes is not None:  # one entry can imply `max_depth` directories
-            self._disk_bytes += DISK_BLOCK_BYTES
-            self._check_room()
         self._implied.add(parts)
         self._forget_link(parts)
 

@@ -37,7 +37,6 @@ from .exit_log import ExitLog, LogDamaged
 from .report_delay import ReportDelay
 from .spawn import UMASK, Program, close_descriptors
 from .supervision import Watcher
-from .team_turns import TeamTurns
 from .wire import (
     LISTING_CHUNK,
     LOCK_NAME,
@@ -127,7 +126,6 @@ class Launcher:
         self._wants_write = False
         #: Queued launches by container id. Together with the known containers, at most MAX_CONTAINERS.
         self._queue: OrderedDict[str, Program] = OrderedDict()
-        self._turns = TeamTurns()
         self._stopping = False
         self._idle_since = time.monotonic()
 
@@ -244,8 +242,6 @@ class Launcher:
             return
         until = time.monotonic() + LAUNCHING_S_A_TURN
         for _ in range(min(LAUNCHES_A_TURN, len(self._queue))):
-            if self._turns.waiting and (container_id := self._turns.take(self._queue)) is not None:
-                self._queue.move_to_end(container_id, last=False)
             self._watcher.launch(*self._queue.popitem(last=False))
             if time.monotonic() >= until:
                 break  # the host is busy: a spawn blocks until the new process gets a processor
@@ -403,8 +399,6 @@ class Launcher:
                 if text:
                     raise ValueError(text)
                 self._queue[container_id] = Program(message)
-                if isinstance(team := message.get("team"), str):
-                    self._turns.add(team, container_id)
             except (ValueError, TypeError) as error:
                 event = {"k": "failed", "id": container_id, "reason": "spawn", "text": str(error)}
                 self._watcher.events.append(event)

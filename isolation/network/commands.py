@@ -59,12 +59,10 @@ class Connection(NamedTuple):
     is_closed: bool = False
     tcp_port: int = 0
     """As `udp_port`."""
-    mark: int = 0
-    """The entry's `ct mark`."""
 
 
 _CONNECTION = re.compile(
-    r"(\w+) .*?( TIME_WAIT| CLOSE)? src=(\S+) dst=(\S+) (?:sport=\d+ dport=(\d+))?.*?src=(\S+)(?:.* mark=(\d+))?"
+    r"(\w+) .*?( TIME_WAIT| CLOSE)? src=(\S+) dst=(\S+) (?:sport=\d+ dport=(\d+))?.*?src=(\S+)"
 ).match
 
 Run = Callable[[Sequence[str], str], Ran]
@@ -211,11 +209,6 @@ class NetworkHost:
     def has_conntrack(self) -> bool:
         return shutil.which("conntrack", path=self._path) is not None
 
-    def connection_use(self) -> tuple[int, int]:
-        """The number of tracked connections, and its limit; 0 if there is none."""
-        count, limit = (self.text(f"proc/sys/net/netfilter/nf_conntrack_{name}") or 0 for name in ("count", "max"))
-        return int(count), int(limit)
-
     def connections(self) -> Iterator[Connection]:
         """The tracked IPv4 connections, read one by one because there may be millions. Raises NetworkError."""
         argv = ["conntrack", "-L", "-f", "ipv4"]
@@ -226,8 +219,7 @@ class NetworkHost:
                 for line in process.stdout or ():
                     if found := _CONNECTION(line):
                         udp_port, tcp_port = (int(found[5]) if found[1] == kind else 0 for kind in ("udp", "tcp"))
-                        mark = int(found[7] or 0)
-                        yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]), tcp_port, mark)
+                        yield Connection(found[3], found[4], found[6], udp_port, bool(found[2]), tcp_port)
                 said = process.stderr.read(MAX_SAID) if process.stderr else ""  # it writes one line, at the end
         except OSError as error:
             raise NetworkError(f"cannot start `conntrack`: {error.strerror}") from None

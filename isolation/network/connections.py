@@ -12,17 +12,13 @@ import socket
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from operator import methodcaller
 
-from ..pipeline.isolator import Limitation
 from ..pipeline.periodic import Action
 from .commands import Connection, NetworkHost
 from .isolator import NetworkIsolator
 from .plan import GATEWAY, Endpoint
-from .rules import OF_SEGMENT, port_owners
+from .rules import port_owners
 
-FULL_SHARE, TEAM_SHARE = 3 / 4, 1 / 8
-"""Above the first share of the table, the team with most entries loses containers, if it has more than the second."""
 MAX_DELETIONS = 32
 """Runs of `conntrack -D` in one sweep; each reads the whole table. The rest waits for the next sweep."""
 PAUSE_FACTOR = 5
@@ -43,52 +39,37 @@ class ConnectionSweeper:
         self._next_s = 0.0
 
     def sweep(self) -> list[Action]:
-        """Delete stale entries, if containers have changed or the table is nearly full. Returns the terminations that
-        a full table calls for. Blocks. Raises NetworkError."""
+        """Delete stale entries, if containers have changed. Blocks. Raises NetworkError."""
         changes, started_s = self._network.changes, self._now_s()
-        has_teams = any(one.is_routed for one in self._network.endpoints())
-        count, limit = self._host.connection_use() if has_teams else (0, 0)
-        is_full = count > limit * FULL_SHARE > 0
-        if (changes == self._swept_changes and not is_full) or started_s < self._next_s:
+        if changes == self._swept_changes or started_s < self._next_s or not self._host.has_conntrack():
             return []
-        if not self._host.has_conntrack():
-            return []
-        census = Census(self._network.subnet, self._host.connections(), counts_closed=is_full)
+        census = Census(self._network.subnet, self._host.connections())
         self._next_s = (now_s := self._now_s()) + PAUSE_FACTOR * (now_s - started_s)
-        endpoints = self._network.endpoints()
-        stale = census.stale(endpoints, self._host.is_local)
+        stale = census.stale(self._network.endpoints(), self._host.is_local)
         for one, _ in stale.most_common(MAX_DELETIONS):
             self._host.forget_connections(one)
         if len(stale) <= MAX_DELETIONS:
             self._swept_changes = changes
-        if not is_full or count - stale.total() <= limit * FULL_SHARE:
-            return []
-        text = f"the host tracks {count} of at most {limit} connections, and its team has the largest part"
-        culprits = census.culprits(endpoints, int(limit * TEAM_SHARE))
-        return [methodcaller("limit", one.container_id, Limitation("connections", text)) for one in culprits]
+        return []
 
 
 class Census:
-    """The entries that concern `subnet`, summed up. Closed TCP connections expire within two minutes, and count only
-    with `counts_closed`."""
+    """The entries that concern `subnet`, summed up. Closed TCP connections expire soon, and are left out."""
 
-    def __init__(self, subnet: str, connections: Iterable[Connection], counts_closed: bool) -> None:
+    def __init__(self, subnet: str, connections: Iterable[Connection]) -> None:
         network = ipaddress.IPv4Network(subnet)
         first, last = network[GATEWAY].packed, network.broadcast_address.packed
         self._is_container: Callable[[str], bool] = lambda address: first < socket.inet_aton(address) < last
         self._opened, self._accepted = Counter[str](), Counter[str]()
-        #: Those of the accepted that a container of the same segment has opened on another host.
-        self._from_segment = Counter[str]()
         #: (protocol, port, the address that answers, whether it was translated) of entries that may concern a port
         self._of_ports = Counter[tuple[str, int, str, bool]]()
         for one in connections:
-            if one.is_closed and not counts_closed:
+            if one.is_closed:
                 continue
             if is_opened := self._is_container(one.source):
                 self._opened[one.source] += 1
             if is_accepted := self._is_container(one.reply_source):
                 self._accepted[one.reply_source] += 1
-                self._from_segment[one.reply_source] += bool(one.mark & OF_SEGMENT) and not is_opened
             # A container's own entries are left out unless they lead to a container: a team chooses their number.
             is_translated = one.reply_source != one.destination
             if one.udp_port and (is_accepted or not is_opened):
@@ -111,20 +92,3 @@ class Census:
             if is_stale:
                 stale["--proto", protocol, "--orig-port-dst", str(port), "--reply-src", answerer] = count
         return stale
-
-    def culprits(self, endpoints: Sequence[Endpoint], allowed: int) -> list[Endpoint]:
-        """The largest containers of the team with most connections, until it has at most `allowed`. Connections from
-        other hosts count only within a segment: other teams and clients outside the cluster can open all others."""
-        closed = {one.address for one in endpoints if one.segment}  # another program may set the same mark
-        counts = self._opened + Counter({address: self._from_segment[address] for address in closed})
-        team_of = {one.address: one.team_number for one in endpoints if one.is_routed}
-        teams = Counter[int]()
-        for address, team in team_of.items():
-            teams[team] += counts[address]
-        chosen: set[str] = set()
-        for team, count in teams.most_common(1):
-            for address, own in counts.most_common():
-                if count > allowed and team_of.get(address) == team:
-                    chosen.add(address)
-                    count -= own
-        return [one for one in endpoints if one.address in chosen]

@@ -27,7 +27,6 @@ import msgspec
 
 from ...protocol import environment
 from ...protocol.errors import InvalidInput
-from ...protocol.fair_bounds import is_full_for
 from ...protocol.ids import Address, ContainerId, host_of
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Command, ContainerSpec, PortMapping
@@ -73,8 +72,6 @@ UPSTREAM = "/run/systemd/resolve/resolv.conf"
 RESOLVER_ENDING = ".resolv"
 """Suffix of the file, stored beside a container's record, that becomes its /etc/resolv.conf."""
 _NUMBER = re.compile(r"[0-9a-f]{1,4}")
-MAX_BRIDGE_PORTS = 1_023
-"""The links that Linux lets one bridge have."""
 MAX_NOTES = 100
 """Maximum log lines queued for the loop; the oldest are dropped first."""
 
@@ -158,7 +155,7 @@ class NetworkIsolator(BaseIsolator):
     def outlet(self, launch: LaunchContainer) -> Iterator[Outlet | None]:
         """Yield the container's network. If it has none, or none yet, it gets one without ports for that time.
         The network outlasts a `cleanup`: a killed launch's pull goes on, and the team's next launches wait for it."""
-        if not (launch.has_rivals and launch.has_team_network):
+        if not (launch.team_name and launch.has_team_network):
             yield None
             return
         with self._lock:
@@ -230,8 +227,6 @@ class NetworkIsolator(BaseIsolator):
                 f"container_subnet: all addresses of {self._plan.subnet} are taken by {len(taken)} containers: start "
                 "the agent with a wider --container-subnet, or wait for one to end"
             )
-        if launch.has_rivals and not shared:
-            self._check_share(launch.team)
         self._last = self._last if shared else number
         endpoint = Endpoint(
             container_id=launch.container_id,
@@ -259,7 +254,7 @@ class NetworkIsolator(BaseIsolator):
             return next(one.team_number for one in self._endpoints.values() if one.number == shared)
         numbers = {one.team: one.team_number for one in self._endpoints.values() if one.is_routed}
         free = (number for number in count(1) if number not in numbers.values())
-        return (numbers.get(launch.team) or next(free)) if launch.has_rivals else 0
+        return (numbers.get(launch.team) or next(free)) if launch.team_name else 0
 
     def _executor_port(self, launch: LaunchContainer) -> tuple[PortMapping]:
         taken = ((mapping.host_port, mapping.host_port) for one in self._endpoints.values() for mapping in one.ports)
@@ -270,15 +265,6 @@ class NetworkIsolator(BaseIsolator):
                 "the agent's `ports` resources"
             )
         return (PortMapping(free[0][0], free[0][0]),)
-
-    def _check_share(self, team: str) -> None:
-        teams = {one.number: one.team for one in self._endpoints.values()}
-        places = min(MAX_BRIDGE_PORTS, parse_subnet(self._plan.subnet).num_addresses - FIRST - 1)
-        if is_full_for(team, len(teams), places, teams.values()):
-            raise NetworkError(
-                f"{len(teams)} of the bridge's {places} places are taken, and a team gets half of what the others "
-                "leave: wait for a container to end"
-            )
 
     def _make(self, endpoint: Endpoint) -> None:
         plan = self._plan

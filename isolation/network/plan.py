@@ -6,8 +6,8 @@
     eth0 172.30.0.4/32  -- veth --  ma<key>-4 172.30.0.1/32  -- forwarded, masqueraded -->
 
 Each agent has one bridge and one nftables table (rules.py), named after its `key`, so agents on one host do not
-interfere. A container of one of several teams is routed, as the third one above: it shares no link with another
-container, so all its packets pass the rules, and it can neither answer nor send ARP requests.
+interfere. A team's container is routed, as the third one above: it shares no link with another container, so
+all its packets pass the rules, and it can neither answer nor send ARP requests.
 
 A container's names and MAC address are derived from its IP address, so neighbour caches stay valid when an address is
 reused. The bridge has a fixed MAC address, because one inherited from its first port would change when that port is
@@ -55,9 +55,9 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     group_container: ContainerId = ContainerId("")
     """The endpoints of one task group have the same `number`, and so the same namespace."""
     team: str = ""
-    """`LaunchContainer.team`; empty in the record of an older release."""
+    """`LaunchContainer.team`."""
     team_number: int = 0
-    """Among several teams, its team's number on this host, from 1. Otherwise 0."""
+    """Its team's number on this host, from 1; 0 if it has no team."""
     has_all_ports: bool = False
     """`LaunchContainer.replaces_host_network`: `port_ranges` follows its `ports` resources."""
     port_ranges: Ranges = ()

@@ -15,15 +15,9 @@ from ...protocol.resources import ranges
 from ...protocol.validation.network import MARKS, MAX_PORT
 from .plan import Endpoint, Plan
 
-NEW_CONNECTIONS_PER_S, NEW_CONNECTIONS_BURST = 5_000, 1_000
-"""For one team on one host. The host tracks a closed connection for two minutes, in a table that all teams share."""
 SOURCE_PORTS = (32_768, 60_999)
 """The ports that teams' connections get when they leave the host: Linux's default ephemeral range. No service may have
 one of them, because a client's packet to it would pass for the reply to a team's connection to that client."""
-MIN_SOURCE_PARTS = 4
-"""SOURCE_PORTS is divided into at least this many parts, so that a new team finds an unused one."""
-OF_SEGMENT = 1 << 5
-"""The bit of `ct mark` for a connection that a container has accepted from its own segment."""
 _ONLY_OPENING = "\n    ct direction reply return\n    tcp flags & (syn | ack) != syn return"
 """The start of a chain that is only for a client's datagrams and a connection's first packet."""
 _UNMARKED = re.compile(b"\0+")
@@ -55,7 +49,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     ours, bridge = f'"{plan.prefix}*"', f'"{plan.bridge}"'
     published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
     addresses = {f'"{plan.link(one.number)}"': one.address for one in endpoints if one.is_routed}
-    sets, limits, within, sources = _team_lines(plan, endpoints)
+    sets, within = _team_lines(endpoints)
     lead = (
         "fib daddr type local dnat ip to meta l4proto . th dport map @published\n"
         "    meta l4proto { tcp, udp } fib daddr type local dnat ip to th dport map @ranges"
@@ -72,15 +66,11 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
-  }}{sets}{_owners(owned)}{_segments(endpoints)}
+  }}{_address_set("sources", addresses.values())}{sets}{_owners(owned)}{_segments(endpoints)}
   chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname {ours} ip daddr 127.0.0.0/8 drop
     iifname @routed iifname . ip saddr != @addresses drop
-  }}
-  chain limits {{
-    type filter hook prerouting priority -150; policy accept;
-    ct status confirmed accept{limits}
   }}
   chain prerouting {{
     type nat hook prerouting priority -100; policy accept;
@@ -112,7 +102,8 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     iifname {bridge} oifname {bridge} accept
     drop
   }}
-  chain translate {{{sources}
+  chain translate {{
+    ip saddr @sources meta l4proto {{ tcp, udp }} masquerade to :{_range_text(SOURCE_PORTS)}
     masquerade
   }}
   chain postrouting {{
@@ -124,22 +115,18 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
 """
 
 
-def _team_lines(plan: Plan, endpoints: Iterable[Endpoint]) -> tuple[str, str, str, str]:
-    """For all teams with routed containers: their sets, and their rules in the chains limits, forward and translate."""
+def _team_lines(endpoints: Iterable[Endpoint]) -> tuple[str, str]:
+    """For all teams with routed containers: their sets, and their rules in the chain forward."""
     teams: dict[int, dict[str, None]] = {}
     for one in endpoints:
         if one.is_routed:
             teams.setdefault(one.team_number, {})[one.address] = None
-    sets = limits = within = sources = ""
+    sets = within = ""
     for number, addresses in sorted(teams.items()):
         name = f"team{number}"
-        first, last = source_ports(number, max(teams))
-        rate = f"{NEW_CONNECTIONS_PER_S}/second burst {NEW_CONNECTIONS_BURST} packets"
         sets += _address_set(name, addresses)
-        limits += f"\n    iifname @routed ip saddr @{name} limit rate over {rate} drop"
         within += f"\n    iifname @routed ip saddr @{name} ip daddr @{name} accept"
-        sources += f"\n    ip saddr @{name} meta l4proto {{ tcp, udp }} masquerade to :{first}-{last}"
-    return sets, limits, within, sources
+    return sets, within
 
 
 def _owners(owned: Iterable[_OwnedPorts]) -> str:
@@ -170,7 +157,6 @@ def _segments(endpoints: Iterable[Endpoint]) -> str:
         sets += _address_set(f"segment{number}", addresses)
         marks += f"\n    ip saddr @segment{number} ip dscp set {MARKS[number]}"
         drops += f"\n    ip daddr @segment{number} ip dscp {{ {others} }} drop"
-        drops += f"\n    ip daddr @segment{number} ip dscp {MARKS[number]} ct mark set ct mark | {OF_SEGMENT}"
     return sets + _chain("marks", marks) + _chain("segments", drops)
 
 
@@ -180,13 +166,6 @@ def _chain(name: str, lines: str) -> str:
 
 def _address_set(name: str, addresses: Iterable[str]) -> str:
     return f"\n  set {name} {{\n    type ipv4_addr{_elements(addresses)}\n  }}"
-
-
-def source_ports(team_number: int, highest: int) -> ranges.Range:
-    """A team's part of SOURCE_PORTS, on a host whose teams have numbers from 1 to `highest`."""
-    width = (SOURCE_PORTS[1] - SOURCE_PORTS[0] + 1) // max(MIN_SOURCE_PARTS, highest)
-    first = SOURCE_PORTS[0] + (team_number - 1) * width
-    return first, first + width - 1
 
 
 def _forwarded(owned: Iterable[_OwnedPorts]) -> tuple[list[str], list[str]]:

@@ -2,7 +2,7 @@
 
 `BoundedOutput` wraps any containerizer and learns about containers from the agent's requests. A check costs two system
 calls per container. The first runs one second after launch; the next when half a file could have filled at the observed
-rate, within ten seconds. Rotation (files.py) runs on separate threads, which teams do not share.
+rate, within ten seconds. Rotation (files.py) runs on separate threads.
 
 No checks run while the agent is down, although containers keep running; they resume immediately on restart. Between
 checks, output is limited only by the disk.
@@ -10,7 +10,6 @@ checks, output is limited only by the disk.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import heapq
 import os
@@ -29,8 +28,6 @@ from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 from ..containerizer import Containerizer
-from ..disk.exemption import within_quotas
-from ..disk.projects import charged_bytes
 from ..disk.scanner import LoopSchedule, Schedule
 from ..pipeline.paths import sandbox_of
 from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
@@ -43,18 +40,16 @@ LAST_LOOK_S = 10.0
 LOOKING_SHARE = 20
 """Checks use at most a twentieth of the time, however many containers there are."""
 THREADS = 2
-"""For each team; and for the checks together with the work of no team."""
 NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
 
 
 class _Watched:
     """A watched container. Details are computed at the first check, because most containers exit before it."""
 
-    __slots__ = ("asked", "ended_s", "limit", "looked_s", "pace", "sandbox", "sizes", "team_name")
+    __slots__ = ("asked", "ended_s", "limit", "looked_s", "pace", "sandbox", "sizes")
 
-    def __init__(self, asked: tuple[FrameworkId, OutputLimit, Resources], team_name: str, now_s: float) -> None:
+    def __init__(self, asked: tuple[FrameworkId, OutputLimit, Resources], now_s: float) -> None:
         self.asked = asked
-        self.team_name = team_name
         self.sandbox = ""
         self.limit: OutputLimit | None = None
         self.ended_s: float | None = None
@@ -102,7 +97,7 @@ class OutputWatch:
         """Start watching the container's sandbox."""
         if not self._closed and container.container_id not in self._watched:
             now_s, asked = self._schedule.now_s(), (container.framework_id, output, container.resources)
-            self._watched[container.container_id] = _Watched(asked, container.team_name, now_s)
+            self._watched[container.container_id] = _Watched(asked, now_s)
             self._look_at(container.container_id, now_s + delay_s)
 
     def _limit_of(self, watched: _Watched) -> OutputLimit:
@@ -165,10 +160,7 @@ class OutputWatch:
         limit = self._limit_of(watched)
 
         def work() -> str | CannotCut:
-            has_quota = bool(watched.team_name) and _has_team_quota(watched.sandbox)
-            if has_quota and watched.ended_s is not None:
-                return ""  # nothing can be written there any more
-            return _rotated(watched.sandbox, limit, has_quota)
+            return _rotated(watched.sandbox, limit)
 
         def then(problem: str | CannotCut) -> None:
             if isinstance(problem, CannotCut):
@@ -183,7 +175,7 @@ class OutputWatch:
             watched.sizes, watched.looked_s = NOTHING, now_s
             self._look_at(container_id, now_s + (LOOK_MOST_S if problem else _pause_s(limit.file_bytes, watched.pace)))
 
-        self._schedule.on_thread(work, then, watched.team_name)
+        self._schedule.on_thread(work, then)
 
     def _give_up(self, error: CannotCut) -> None:
         """Disable rotation for all containers, since their sandboxes share one file system."""
@@ -221,14 +213,7 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
     return time.thread_time() - began_s, found
 
 
-def _has_team_quota(sandbox: str) -> bool:
-    try:
-        return charged_bytes(sandbox) is not None
-    except OSError:
-        return True  # the sandbox was garbage-collected
-
-
-def _rotated(path: str, limit: OutputLimit, has_quota: bool) -> str | CannotCut:
+def _rotated(path: str, limit: OutputLimit) -> str | CannotCut:
     """Rotate a sandbox's output if needed. Returns the error; empty on success."""
     try:
         sandbox = open_sandbox(path)
@@ -236,9 +221,8 @@ def _rotated(path: str, limit: OutputLimit, has_quota: bool) -> str | CannotCut:
         return ""  # the sandbox was garbage-collected
     stream = ""
     try:
-        with within_quotas() if has_quota else contextlib.nullcontext():
-            for stream in STREAMS:
-                OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files)
+        for stream in STREAMS:
+            OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files)
     except CannotCut as error:
         return error
     except OSError as error:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
@@ -17,11 +16,7 @@ MAX_STUCK = 10_000
 
 
 class Cleaner:
-    """Cleans up containers in order, on one thread for each team, so that one team's large root delays no other's
-    cleanup. Cleanups of one container never overlap.
-
-    The queue is bounded by the containerizer's number of containers.
-    """
+    """Cleans up containers in order, on one thread. The containerizer's number of containers bounds the queue."""
 
     def __init__(
         self,
@@ -39,15 +34,11 @@ class Cleaner:
         #: No duplicates: a second cleanup could destroy a new container that reuses the id.
         self._unclean: dict[ContainerId, None] = {}
         self._stuck: dict[ContainerId, None] = {}
-        #: The queue of each container whose cleanup waits, runs or will be repeated.
-        self._queues: dict[ContainerId, str] = {}
-        self._running: Counter[ContainerId] = Counter()
 
-    def add(self, container_id: ContainerId, team: str = "") -> None:
-        """Queue a cleanup. Those queued in the same turn run as one batch for each team."""
+    def add(self, container_id: ContainerId) -> None:
+        """Queue a cleanup. Those queued in the same turn run as one batch."""
         if not self._isolation:
             return
-        self._queues.setdefault(container_id, team)
         if not self._unclean:
             self._outlet.call_later(0, self._clean)
         self._unclean[container_id] = None
@@ -56,17 +47,12 @@ class Cleaner:
         if self._closed() or not self._unclean:
             return
         unclean, self._unclean = self._unclean, {}
-        self._running.update(unclean.keys())
-        batches: dict[str, list[ContainerId]] = {}
-        for name in unclean:
-            batches.setdefault(self._queues[name], []).append(name)
-        for queue, names in batches.items():
-            self._threads.run(partial(self._work, names), partial(self._on_cleaned, names), queue)
+        self._threads.run(partial(self._work, list(unclean)), self._on_cleaned)
 
     def _work(self, names: list[ContainerId]) -> list[tuple[ContainerId, tuple[str, ...]]]:
         return [(name, lines) for name in names if (lines := self._isolation.cleanup(name))]
 
-    def _on_cleaned(self, names: list[ContainerId], stuck: list[tuple[ContainerId, tuple[str, ...]]]) -> None:
+    def _on_cleaned(self, stuck: list[tuple[ContainerId, tuple[str, ...]]]) -> None:
         if stuck and not self._stuck:
             self._outlet.call_later(self._repeat_us, self._again)
         for container_id, lines in stuck:
@@ -75,10 +61,6 @@ class Cleaner:
                 self._outlet.log("root_not_removed", level="warning", container=container_id)  # has a metric of its own
             if len(self._stuck) < MAX_STUCK:
                 self._stuck[container_id] = None
-        self._running -= Counter(names)
-        for name in names:
-            if name not in self._running and name not in self._unclean and name not in self._stuck:
-                del self._queues[name]
 
     def _again(self) -> None:
         stuck, self._stuck = self._stuck, {}

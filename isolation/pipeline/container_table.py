@@ -30,12 +30,10 @@ from .paths import LONG_NAME, directory_name
 class Container:
     """`exit` is set when it has ended, `pid` while it runs; neither: it is being prepared or launched."""
 
-    __slots__ = ("asked", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery", "team")
+    __slots__ = ("asked", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery")
 
     def __init__(self, launch: LaunchContainer | None, recovery: int = 0) -> None:
         self.launch = launch
-        #: Its team, which has its own thread for cleanups.
-        self.team = launch.team_name if launch is not None and launch.has_rivals else ""
         #: The number of RecoverContainers received before the launch. Those cannot make it an orphan.
         self.recovery = recovery
         self.pid = 0
@@ -95,12 +93,13 @@ class ContainerTable:
     def forget(self, container_id: ContainerId) -> None:
         """Remove and clean up a container that has exited. The next `flush` tells the launcher."""
         self._forgotten.append(container_id)
-        self._cleaner.add(container_id, self.containers.pop(container_id).team)
+        del self.containers[container_id]
+        self._cleaner.add(container_id)
 
     def fail(self, container_id: ContainerId, reason: str, text: str) -> None:
         """Remove and clean up a container whose command never ran, and report that."""
-        container = self.containers.pop(container_id, None)
-        self._cleaner.add(container_id, "" if container is None else container.team)
+        self.containers.pop(container_id, None)
+        self._cleaner.add(container_id)
         self._ends.tell_failed(container_id, reason, text)
 
     # -- events from the launcher -----------------------------------------------------------------------------------
@@ -213,9 +212,6 @@ class ContainerTable:
             judged = container.recovery < self._recoveries and not container.orphan
             if judged and container_id not in asked:
                 self._make_orphan(container_id, container)
-        for sandbox in message.sandboxes:
-            if (known := self.containers.get(sandbox.container_id)) is not None and known.launch is None:
-                known.team = sandbox.team_name
         found = []
         for container_id in message.container_ids:
             known = self.containers.get(container_id)

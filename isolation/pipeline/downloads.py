@@ -1,11 +1,7 @@
 """Downloads files for the fetcher, and caches them. (Mesos: the fetcher cache)
 
 A download goes to a file without a name, and the cache keeps that file open. So no task can find or change an entry,
-and nothing is left after the agent's exit. Mesos too starts with an empty cache.
-
-If the ledger has the sandbox's account, the file is written within that quota. It leaves the quota only for the cache
-or to be unpacked, and only if the ledger has room that no other quota covers.
-"""
+and nothing is left after the agent's exit. Mesos too starts with an empty cache."""
 
 from __future__ import annotations
 
@@ -22,7 +18,6 @@ from weakref import WeakValueDictionary
 
 from ...protocol.container_settings import ContainerSettings
 from ...protocol.messages.values import Uri
-from ..disk.ledger import DiskLedger
 from ..outlet import Outlet
 from .fetch_target import FetchError
 from .helper_process import Failed, run_apart
@@ -42,10 +37,6 @@ User = tuple[int, int, list[int]] | None
 """User id, group id and groups; None for the agent's own."""
 
 
-class Charged(BufferedReader):
-    """A download that counts for its sandbox's quota. Nothing else has it, so it can be linked instead of copied."""
-
-
 def verify(source: Opened, sha256: str) -> None:
     """Raise FetchError if `sha256` is given and is not the file's digest. Rewinds the file."""
     if sha256 and (digest := hashlib.file_digest(source, "sha256").hexdigest()) != sha256:
@@ -56,14 +47,13 @@ def verify(source: Opened, sha256: str) -> None:
 class Downloads:
     """The downloads of one agent. Thread-safe. Without `settings`, nothing is cached."""
 
-    def __init__(self, settings: ContainerSettings | None = None, ledger: DiskLedger | None = None) -> None:
+    def __init__(self, settings: ContainerSettings | None = None) -> None:
         self.settings = settings or ContainerSettings(fetcher_cache_bytes=0)
-        self._ledger = ledger
         self._changed = threading.Condition()
         #: (principal, URL, checksum) -> (descriptor, size in bytes), least recently used first
         self._entries: dict[Key, tuple[int, int]] = {}
         self._claimed: set[Key] = set()
-        #: The latest download of each sandbox, while its fetch uses it and its quota does not count it.
+        #: The latest download of each sandbox, while its fetch uses it.
         self._in_use: WeakValueDictionary[Path, Opened] = WeakValueDictionary()
 
     def size_bytes(self, sandbox: Path) -> int:
@@ -104,7 +94,7 @@ class Downloads:
                     self._entries[key] = self._entries.pop(key)
                     return _reopened(self._entries[key][0])
             file = download()
-            if not isinstance(file, Charged) and (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
+            if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:
                     self._entries[key] = os.dup(file.fileno()), size_bytes
                     self.shrink(limit_bytes)
@@ -146,25 +136,16 @@ class Downloads:
             "stall_s": self.settings.fetcher_stall_timeout_ms / 1_000,
             "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
         }
-        ledger = self._ledger if self._ledger is not None and self._ledger.has_account(sandbox) else None
-        with _linkable_file(sandbox) if ledger else tempfile.TemporaryFile(dir=sandbox.parent) as file:
-            if ledger is None:
-                self._in_use[sandbox] = file
+        with tempfile.TemporaryFile(dir=sandbox.parent) as file:
+            self._in_use[sandbox] = file
             try:
                 run_apart(_PROGRAM, order, file, "/", cancelled, is_file=True)
             except Failed as error:
                 raise FetchError(str(error), error.full) from None
             with _reopened(file.fileno()) as content:
                 verify(content, uri.sha256)
-            if ledger is not None and not ((uri.cache or uri.extract) and ledger.take_over(file.fileno())):
-                return Charged(_reopened(file.fileno()).detach())
             self._in_use[sandbox] = content = _reopened(file.fileno())
             return content
-
-
-def _linkable_file(directory: Path) -> BufferedRandom:
-    """Create a file without a name. Unlike one of `tempfile`, it can get a name later."""
-    return open(os.open(directory, os.O_TMPFILE | os.O_RDWR | os.O_NOFOLLOW, 0o600), "w+b")
 
 
 def _reopened(descriptor: int) -> BufferedReader:

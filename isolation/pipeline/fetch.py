@@ -21,7 +21,7 @@ from ..images.errors import FULL_ERRNOS
 from ..inside import open_through
 from ..outlet import Outlet
 from .archive_process import ArchiveOrder, unpack_apart
-from .downloads import Charged, Downloads, Opened, User, verify
+from .downloads import Downloads, Opened, User, verify
 from .fetch_target import (
     TAR_ENDINGS,
     ZIP_ENDINGS,
@@ -110,7 +110,7 @@ class Sources(NamedTuple):
     """Whether `hidden` applies: see LaunchContainer."""
     is_of_a_team: bool = False
     """Whether each fetched entry counts at least ENTRY_BYTES."""
-    has_rivals: bool = False
+    connects_as_user: bool = False
     """Whether downloads connect as the task's user, so that the host's firewall can tell teams apart."""
     avoids_loopback: bool = False
     """Whether downloads may not connect to the host's loopback, which the task itself cannot reach."""
@@ -232,7 +232,7 @@ def fetch(
             try:
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
-                    user = _user_of(owner) if sources.has_rivals else None
+                    user = _user_of(owner) if sources.connects_as_user else None
                     access = user, sources.avoids_loopback, sources.outlet
                     source = sources.downloads.open(
                         uri, Path(sandbox), target.left_bytes, cancelled, principal, *access
@@ -311,10 +311,7 @@ def _store(
         of_file = stat.S_IMODE(os.fstat(source.fileno()).st_mode) if uri.data is None else 0
         parts = below or relative_parts(name, "the file's name")
         mode = of_file | 0o644 | (0o111 if uri.executable else 0)
-        if isinstance(source, Charged):
-            target.link(parts, source.fileno(), mode)
-        else:
-            target.write(parts, source, mode)
+        target.write(parts, source, mode)
         name, below = parts[-1], ()
         if not (uri.auto_extract and is_archive(name)):
             return

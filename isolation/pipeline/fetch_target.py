@@ -111,13 +111,6 @@ class Target:
             file.flush()
             self._give(file.fileno(), mode & 0o755)
 
-    def link(self, parts: Parts, descriptor: int, mode: int) -> None:
-        """Like `write`, but give the name to an open file of the sandbox's file system, which then needs no copy."""
-        folder = self._place(parts)
-        self._spend(max(0, os.fstat(descriptor).st_size - self.entry_bytes))
-        os.link(f"/proc/self/fd/{descriptor}", parts[-1], dst_dir_fd=folder, follow_symlinks=True)
-        self._give(descriptor, mode & 0o755)
-
     def _place(self, parts: Parts) -> int:
         """Open the parent directory of a new entry, and ensure that the entry's name is free."""
         _check_name(parts)

@@ -7,13 +7,11 @@ forgotten.
 
 The container lifecycle, as an isolator sees it:
 
-    admit      among several teams: the sandbox was just made, and is empty. It can make the launch wait
     outlet     on a thread, around the downloads: provide the network from which they connect
     prepare    before the launch: create resources and return instructions for the launcher's child. Raising
                IsolatorError fails the launch with that message; never silently ignore a request that cannot be met
     started    the main process is running; called again after an agent restart
     update     the resources or limits have changed
-    killing    the agent or an isolator has asked for its end
     usage      report current usage, on request
     ended      all processes have exited: report any limit violation and the total usage
     cleanup    release all resources. Also called after a failed or abandoned prepare, so it must be idempotent and
@@ -22,9 +20,9 @@ The container lifecycle, as an isolator sees it:
 `start` is called first, and `recover` once the containers of the agent's previous run are known. Isolators do not deal
 with messages or the agent; to kill a container, they call `IsolatorContext.limit`.
 
-Threads: `prepare` runs on a thread if any isolator is `slow` for the launch, else on the loop. `admit`, `started`,
-`update`, `killing`, `ended` and `recover` run on the loop and must not block. `usage` and `cleanup` run on threads, all
-cleanups on the same one. Isolators must lock their shared state.
+Threads: `prepare` runs on a thread if any isolator is `slow` for the launch, else on the loop. `started`, `update`,
+`ended` and `recover` run on the loop and must not block. `usage` and `cleanup` run on threads, all cleanups on the same
+one. Isolators must lock their shared state.
 
 Source: Mesos src/slave/containerizer/mesos/isolator.hpp (prepare, isolate, watch, update, usage, cleanup, recover).
 """
@@ -32,7 +30,7 @@ Source: Mesos src/slave/containerizer/mesos/isolator.hpp (prepare, isolate, watc
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, Protocol
@@ -94,10 +92,6 @@ class Ending(msgspec.Struct, frozen=True):
     statistics: Statistics | None = None
 
 
-Wait = Callable[[threading.Event], None]
-"""Blocks a thread until a launch may go on, or until the event cancels the launch. Raises IsolatorError."""
-
-
 class IsolatorContext(Protocol):
     """An isolator's interface to its containerizer. Use only on the loop's thread."""
 
@@ -123,9 +117,6 @@ class Isolator(Protocol):
         """Initialize at agent startup, on the running asyncio loop. Raises MesosActorError if the host lacks
         support."""
 
-    def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
-        """Take charge of the new sandbox. Returns what the launch must wait for, if anything. Raises IsolatorError."""
-
     def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
         """The network from which the launch downloads; None for the host's. Called only if it `makes_networks`. Blocks.
         Raises IsolatorError."""
@@ -141,9 +132,6 @@ class Isolator(Protocol):
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         """Called when the container's main process `pid` is running."""
-
-    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
-        """Called when the agent or an isolator ends a running container, which gets SIGKILL after `grace_ms`."""
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         """Apply the resources and limits in `launch`. Raises IsolatorError or InvalidInput, keeping the old ones."""
@@ -179,9 +167,6 @@ class BaseIsolator:
     def start(self, watch: IsolatorContext) -> None:
         return
 
-    def admit(self, launch: LaunchContainer, sandbox: str) -> Wait | None:
-        return None
-
     def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
         return nullcontext()
 
@@ -192,9 +177,6 @@ class BaseIsolator:
         return Contribution()
 
     def started(self, container_id: ContainerId, pid: int) -> None:
-        return
-
-    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
         return
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
@@ -257,10 +239,6 @@ class Isolation:
         for isolator in reversed(self._isolators):
             isolator.close()
 
-    def admit(self, launch: LaunchContainer, sandbox: str) -> list[Wait]:
-        """Return what the launch must wait for. Raises IsolatorError."""
-        return [wait for isolator in self._isolators if (wait := isolator.admit(launch, sandbox)) is not None]
-
     def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
         """The network from which the launch downloads; None for the host's. Blocks. Raises IsolatorError."""
         return next((one.outlet(launch) for one in self._isolators if one.makes_networks), nullcontext())
@@ -318,10 +296,6 @@ class Isolation:
     def started(self, container_id: ContainerId, pid: int) -> None:
         for isolator in self._isolators:
             isolator.started(container_id, pid)
-
-    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
-        for isolator in self._isolators:
-            isolator.killing(container_id, grace_ms)
 
     def update(self, before: LaunchContainer, now: LaunchContainer) -> None:
         """Update all isolators, rolling back on failure. Raises IsolatorError."""

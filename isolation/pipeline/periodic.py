@@ -30,31 +30,19 @@ class PeriodicIsolator(BaseIsolator):
         self._threads: Threads | None = None
         self._closed = False
         self._error = ""
-        #: None while a call runs.
-        self._timer: asyncio.TimerHandle | None = None
 
     def start(self, watch: IsolatorContext) -> None:
         self._watch = watch
         self._loop = asyncio.get_running_loop()
         self._threads = Threads(self._loop, 1, self.name, lambda: self._closed)
-        self._timer = self._loop.call_later(self._pause_s(), self._on_timer)
+        self._loop.call_later(self._interval_s, self._on_timer)
 
     def close(self) -> None:
         self._closed = True
         if self._threads is not None:
             self._threads.close()
 
-    def _pause_s(self) -> float:
-        return self._interval_s
-
-    def _hurry(self) -> None:
-        """Begin the next call now, unless one runs."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._on_timer()
-
     def _on_timer(self) -> None:
-        self._timer = None
         if self._threads is not None and not self._closed:
             self._threads.run(self._try, self._on_tried)
 
@@ -71,4 +59,4 @@ class PeriodicIsolator(BaseIsolator):
         self._error = error
         for action in actions:
             action(self._watch)
-        self._timer = self._loop.call_later(self._pause_s(), self._on_timer)
+        self._loop.call_later(self._interval_s, self._on_timer)

@@ -161,7 +161,7 @@ class ProcessContainerizer:
         """Prepare and launch the container. Preparation runs on a thread if it may block."""
         try:
             sandbox = self._preparation.make_sandbox(message)
-            if sandbox.waits or self._preparation.is_slow(message):
+            if self._preparation.is_slow(message):
                 self._prepare_slowly(message, sandbox)
             else:
                 self._launch(message, sandbox, self._preparation.contribution(message, sandbox))
@@ -177,10 +177,9 @@ class ProcessContainerizer:
 
     def _prepare_slowly(self, message: LaunchContainer, sandbox: Sandbox) -> None:
         container = self._containers[message.container_id]
-        if self._preparation.is_slow(message):  # a wait for disk space alone must refuse no launch
-            if is_full_for(message.team, len(self._preparing), MAX_PREPARING, self._preparing.values()):
-                raise NotPrepared("fetch", f"{len(self._preparing)} containers wait for their files already")
-            self._preparing[container] = message.team
+        if is_full_for(message.team, len(self._preparing), MAX_PREPARING, self._preparing.values()):
+            raise NotPrepared("fetch", f"{len(self._preparing)} containers wait for their files already")
+        self._preparing[container] = message.team
         container.preparing = cancelled = threading.Event()
 
         def work() -> Contribution | NotPrepared:
@@ -198,7 +197,7 @@ class ProcessContainerizer:
         container.preparing = None
         container_id = message.container_id
         if self._containers.get(container_id) is not container or container.exit is not None:
-            self._cleaner.add(container_id, container.team)  # killed or forgotten meanwhile
+            self._cleaner.add(container_id)  # killed or forgotten meanwhile
         elif isinstance(done, NotPrepared):
             self._table.fail(container_id, done.reason, done.text)
         else:
@@ -230,7 +229,6 @@ class ProcessContainerizer:
             self._table.ended(container, ContainerExited(message.container_id, killed=True, text=NEVER_RAN))
         else:
             self._client.kill(message.container_id, max(0, message.grace_ms))
-            self._isolation.killing(message.container_id, max(0, message.grace_ms))
 
     def _on_forget(self, message: ForgetContainer) -> None:
         self._ends.forget(message.container_id)
@@ -280,7 +278,6 @@ class ProcessContainerizer:
         if container is not None and container.exit is None and container.limitation is None:
             container.limitation = limitation
             self._client.kill(container_id, 0)
-            self._isolation.killing(container_id, 0)
 
     def log(self, event: str, level: str = "info", **fields: Any) -> None:
         """For isolators: one structured log line."""

@@ -12,14 +12,15 @@ import errno
 import functools
 import os
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+import msgspec
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
-from ..disk.exemption import within_quotas
 from ..privacy.plan import with_privacy
 from .command import (
     CommandError,
@@ -34,7 +35,7 @@ from .exec_contexts import ExecContexts
 from .fetch import Sources, fetch
 from .fetch_target import FetchError
 from .group_volumes import make_group_volumes
-from .isolator import Contribution, Isolation, IsolatorError, Wait, context_of
+from .isolator import Contribution, Isolation, IsolatorError, context_of
 from .paths import make_sandbox, sandbox_of
 from .rlimits import limits_of
 from .volume_paths import link_volumes
@@ -57,15 +58,11 @@ class NotPrepared(Exception):
         self.text = text
 
 
-class Sandbox:
-    """The sandbox's path and owner (None for the agent's own user), and what its launch must wait for."""
+class Sandbox(msgspec.Struct, frozen=True):
+    """The sandbox's path and owner (None for the agent's own user)."""
 
-    __slots__ = ("owner", "path", "waits")
-
-    def __init__(self, path: str, owner: Owner | None, waits: Sequence[Wait] = ()) -> None:
-        self.waits = waits
-        self.path = path
-        self.owner = owner
+    path: str
+    owner: Owner | None
 
 
 class Preparation:
@@ -85,7 +82,7 @@ class Preparation:
 
     def is_slow(self, launch: LaunchContainer) -> bool:
         """Whether the launch must be prepared on a thread. A running task can hold a volume's lock for any time."""
-        return bool(launch.command.uris or (launch.volumes and launch.has_rivals)) or self._isolation.slow(launch)
+        return bool(launch.command.uris or (launch.volumes and launch.team_name)) or self._isolation.slow(launch)
 
     def make_sandbox(self, launch: LaunchContainer) -> Sandbox:
         """Create the container's directory with the correct owner. Raises NotPrepared."""
@@ -95,11 +92,8 @@ class Preparation:
             in_image = container is not None and bool(container.image)  # if so, the user is resolved in the image
             owner = None if in_image else owner_of(launch.command.user)
             make_sandbox(path)
-            waits = self._isolation.admit(launch, path) if launch.has_rivals else ()  # before its user can write there
             if owner is not None:
                 os.chown(path, owner.user_id, owner.group_id)
-        except IsolatorError as error:
-            raise NotPrepared(error.reason, error.text) from None
         except InvalidInput as error:
             raise NotPrepared("sandbox", str(error)) from None
         except CommandError as error:
@@ -108,7 +102,7 @@ class Preparation:
             reason = "full" if error.errno in _FULL else "host" if error.errno == errno.ENOENT else "sandbox"
             text = f"cannot make the sandbox: {error.strerror}: {error.filename}"
             raise NotPrepared(reason, text) from None
-        return Sandbox(path, owner, waits)
+        return Sandbox(path, owner)
 
     def contribution(
         self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event | None = None
@@ -141,8 +135,6 @@ class Preparation:
     def slowly(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:
         """Fetch the files, then prepare the isolators. Runs on a thread. Raises only NotPrepared."""
         try:
-            for wait in sandbox.waits:
-                wait(cancelled)
             if launch.command.uris:
                 self._fetch(launch, sandbox, cancelled)
             if cancelled.is_set():
@@ -168,12 +160,11 @@ class Preparation:
             sources = self._sources._replace(
                 private=launch.private,
                 is_of_a_team=launch.is_of_a_team,
-                has_rivals=launch.has_rivals,
+                connects_as_user=bool(launch.team_name),
                 avoids_loopback=launch.avoids_loopback,
                 outlet=functools.cache(lambda: stack.enter_context(self._isolation.outlet(launch))),
             )
-            with within_quotas() if launch.has_rivals else contextlib.nullcontext():
-                fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
+            fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
 
     def fields(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> dict[str, Any]:
         """Build the launch request for the launcher (launcher/wire.py). Raises NotPrepared."""

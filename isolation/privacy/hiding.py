@@ -73,34 +73,6 @@ def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str
     os.umask(mask)
 
 
-def replace_with_copy(directory: str) -> None:
-    """Cover `directory` with a read-only copy of its files, in memory that is charged to the caller's cgroup. Keeps
-    their owners and modes. The caller must be in its own mount namespace."""
-    try:
-        linux_calls.set_propagation(linux_calls.MS_SLAVE)
-        with contextlib.ExitStack() as stack:
-            stack.callback(os.close, original := os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW))
-            options = {"mode": "700", "uid": str(os.fstat(original).st_uid)}
-            stack.callback(os.close, copy := linux_calls.new_mount("tmpfs", options, linux_calls.MOUNT_ATTR_NODEV))
-            for name in os.listdir(original):  # noqa: PTH208
-                _copy_file(name, original, copy)
-            linux_calls.change_mount(copy, linux_calls.MOUNT_ATTR_RDONLY, recursive=False)
-            linux_calls.attach_mount(copy, original)
-    except OSError as error:
-        raise SpawnError("spawn", f"cannot give the task its own copy of {directory}: {error.strerror}") from None
-
-
-def _copy_file(name: str, original: int, copy: int) -> None:
-    with (
-        open(open_inside(original, name, os.O_RDONLY | os.O_NONBLOCK), "rb") as source,
-        open(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o400, dir_fd=copy), "wb") as target,
-    ):
-        found = os.fstat(source.fileno())
-        target.write(source.read(found.st_size))
-        os.fchmod(target.fileno(), found.st_mode & 0o777)
-        os.fchown(target.fileno(), found.st_uid, -1)
-
-
 def _close_directories() -> None:
     """Close-on-exec is too late: the program's own path could lead through /proc/self/fd to a hidden directory."""
     for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208

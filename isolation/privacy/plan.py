@@ -13,9 +13,7 @@ from msgspec.structs import replace
 from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.validation import capabilities
-from ...protocol.validation.team_limits import MEM_PER_TERMINAL_BYTES
 from ..cgroups.tree import tree_of
-from ..confinement import seccomp
 from ..pipeline import volume_paths
 from ..pipeline.command import directory_of
 from ..pipeline.fetch import MEMORY_DIRECTORY, Hidden
@@ -26,8 +24,6 @@ from .secret_files import SecretFiles
 
 SECRETS_INSIDE = "/run/secrets"
 """The directory of the secrets in a container with an image, as in Docker."""
-MAX_TERMINALS = 1_024
-"""Limit on the pseudo-terminals of a team's container, however much memory it has."""
 ROOT_CAPABILITIES = capabilities.mask_of("root", set(capabilities.DOCKER) - {"MKNOD"})
 """None of them can remove a mount, trace a process or read a disk."""
 
@@ -73,21 +69,9 @@ def with_privacy(
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
-    if launch.is_of_a_team and not launch.is_only_team and "mount" in confine.get("namespaces", ()):
-        if own:  # the agent pays for the originals, and a descriptor would keep them after the task's end
-            confine["own_copy"] = own
-        confine["max_terminals"] = min(max(1, launch.resources.mem_bytes() // MEM_PER_TERMINAL_BYTES), MAX_TERMINALS)
-    if launch.avoids_loopback and not launch.command.image and _may_mount():
-        confine["own_sys"] = True  # the host's counts the traffic of each container of the bridge network
-    if launch.has_rivals and can_fix_projects():
+    if launch.team_name and _may_mount():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
-        confine["seccomp"] = seccomp.with_team_rules(confine.get("seccomp", b""), os.uname().machine)
     return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))
-
-
-def can_fix_projects() -> bool:
-    """Whether this process keeps teams' files in their project quotas. Without CAP_SYS_ADMIN it sets no quotas."""
-    return _may_mount() and os.uname().machine in seccomp.ABIS
 
 
 def _with_own_memory(confine: dict[str, Any]) -> dict[str, Any]:

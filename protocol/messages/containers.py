@@ -49,34 +49,18 @@ class LaunchContainer(Message, frozen=True):
     of the other restrictions of a team's container."""
     team_name: str = ""
     """The team whose bounds and image cache apply (`Access.team_of`); empty if none do."""
-    is_only_team: bool = False
-    """Set if the access table has at most one team. Restrictions that only protect other teams are then left out."""
     replaces_host_network: bool = False
     """Set if the command asked for the host's network, and has `bridge` by the access table. All its `ports` resources
     are then published under their own numbers."""
-    after: tuple[ContainerId, ...] = ()
-    """Containers that are being killed to make room for it. With cgroups, it starts after their end."""
-    has_default_disk: bool = False
-    """Set among several teams if the `disk` in `resources` was not requested, and is only a limit."""
     segment: int = 0
-    """Among several teams, only containers with this number reach its published ports; 0: all do."""
+    """Only containers with this number reach its published ports; 0: all do."""
     has_team_network: bool = False
     """Set if the access table keeps its owner off the host's network, whichever network the command has."""
 
     @property
-    def has_rivals(self) -> bool:
-        """Whether it belongs to one of several teams."""
-        return bool(self.team_name) and not self.is_only_team
-
-    @property
-    def requested_disk_bytes(self) -> int:
-        """The `disk` that it has requested, without its volumes."""
-        return 0 if self.has_default_disk else self.resources.disk_bytes()
-
-    @property
     def avoids_loopback(self) -> bool:
-        """Whether it belongs to one of several teams and cannot reach the host's loopback. Nor may its downloads."""
-        return self.has_rivals and not self.command.is_on_host_network
+        """Whether it belongs to a team and cannot reach the host's loopback. Nor may its downloads."""
+        return bool(self.team_name) and not self.command.is_on_host_network
 
     @property
     def is_of_a_team(self) -> bool:
@@ -103,7 +87,7 @@ class LaunchContainer(Message, frozen=True):
 class UpdateContainer(Message, frozen=True):
     """Change a running container's resources and limits; an executor's grow and shrink with its tasks. Has no answer,
     and is ignored if the container has exited. If the new limits cannot be enforced, the container is killed with
-    limitation `update`. A memory limit below current usage is not applied, or for a team only after a grace period.
+    limitation `update`. A memory limit below current usage is not applied.
     (Mesos: Containerizer::update and src/slave/slave.cpp, which destroys a container that cannot be updated)"""
 
     container_id: ContainerId
@@ -112,8 +96,6 @@ class UpdateContainer(Message, frozen=True):
     closed_ports: tuple[tuple[int, int], ...] = ()
     team_name: str = ""
     """These two replace the launch's, which a restarted agent's containerizer does not know."""
-    has_default_disk: bool = False
-    """As in LaunchContainer."""
 
 
 class KillContainer(Message, frozen=True):
@@ -140,7 +122,6 @@ class KnownSandbox(Value, frozen=True):
     framework_id: FrameworkId
     output: OutputLimit = OutputLimit()
     resources: Resources = Resources()
-    team_name: str = ""
 
 
 class RecoverContainers(Message, frozen=True):
@@ -268,7 +249,7 @@ class ReadFile(Message, frozen=True):
     """At most 256 KiB are returned. `offset_bytes` < 0 counts from the end."""
     operation_id: Id[OperationId] = OperationId("")
     team_name: Text = ""
-    """Set by the agent among several teams: the sandbox's team, whose reads delay no other's."""
+    """Set by the agent while the access table is enforced: the sandbox's team, whose reads delay no other's."""
 
 
 STDIN = "stdin"
@@ -314,16 +295,6 @@ class CollectGarbage(Message, frozen=True):
     keep: tuple[ContainerId, ...] = ()
     until_free_bytes: int = 0
     """If not 0, stop when this much is free, leaving the newest sandboxes."""
-    teams: dict[FrameworkId, str] = {}
-    """The frameworks' teams, while the access table is enforced. The team that has most then loses first."""
-    until_free_inodes: int = 0
-    """Like `until_free_bytes`."""
-    spared_bytes: int = 0
-    """Set for a DiskShortage: a team keeps its newest sandboxes up to this size."""
-    has_rivals: bool = False
-    """Whether there are several teams. Only then can a collection end without a late team's sandboxes."""
-    is_patient: bool = False
-    """True: once a team is late, remove no other team's sandboxes in its place."""
 
 
 class GarbageCollected(Message, frozen=True):
@@ -335,10 +306,6 @@ class GarbageCollected(Message, frozen=True):
     """The number of sandboxes that could not be removed."""
     pending: int = 0
     """The number of sandboxes of ended containers that are left."""
-    late_teams: tuple[str, ...] = ()
-    """The teams whose sandboxes take so long that the collection has ended without them."""
-    free_bytes: int = 0
-    free_inodes: int = 0
 
 
 class ReportCondition(Message, frozen=True):
@@ -365,28 +332,6 @@ class DiskSpace(Message, frozen=True):
     """A human-readable description."""
 
 
-class DiskShortage(Message, frozen=True):
-    """Reports that the free space does not cover what teams' containers and volumes may still write. Sent four times a
-    second while `free` is below `wanted`, and once afterwards. The amounts are bytes or inodes."""
-
-    lacking: str
-    """`space` or `inodes`."""
-    free: int
-    needed: int
-    """What the requests need. The agent terminates containers for this."""
-    wanted: int
-    """What also leaves room for writes beyond requests. The agent removes ended sandboxes for this."""
-    spared_bytes: int
-    """As in CollectGarbage."""
-    is_tolerated: bool = False
-
-
-class TolerateShortage(Message, frozen=True):
-    """Says whether the agent cannot end the present DiskShortage. Launches then do not wait for that."""
-
-    is_tolerated: bool
-
-
 class LookAtDisk(Message, frozen=True):
     """Check whether the disk is full, after a write failed. Only a write attempt reveals a quota. Answer: DiskSpace."""
 
@@ -395,8 +340,6 @@ class MeasureSandboxes(Message, frozen=True):
     """Requests the disk usage of sandboxes. Answer: SandboxSizes."""
 
     containers: tuple[tuple[FrameworkId, ContainerId], ...]
-    is_brief: bool = False
-    """True: do not scan a sandbox that has a project quota. Its files are then not counted."""
 
 
 class SandboxSize(Value, frozen=True):
@@ -407,12 +350,6 @@ class SandboxSize(Value, frozen=True):
     inodes: int
     text: str = ""
     """A human-readable description that names the largest directory."""
-    is_incomplete: bool = False
-    """True: it is too large or too deep to measure."""
-    inode_bytes: int = 0
-    """The size of the file system divided by its number of inodes; 0: unknown."""
-    leftover_bytes: int = 0
-    """The part of `used_bytes` in removed sandboxes and volumes that some container of its Unix user keeps open."""
 
 
 class SandboxSizes(Message, frozen=True):

@@ -118,8 +118,6 @@ class TendVolume(Message, frozen=True):
     directory: VolumeDirectory
     size_bytes: int = 0
     """For `limit`, which has an effect only on a disk with project quotas."""
-    limits_files: bool = False
-    """For `limit`: also limit the number of files, so that one team cannot take all inodes."""
 
 
 class VolumeTended(Message, frozen=True):

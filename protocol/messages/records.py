@@ -73,8 +73,6 @@ class TaskRecord(Record, frozen=True):
     launched_us: int = 0
     group_container: ContainerId = ContainerId("")
     origin: LaunchOrigin | None = None
-    group_ports: tuple[tuple[int, int], ...] = ()
-    """The ports of its group's other tasks, if its launch allowed it these but no other offered ones."""
 
 
 class ExecutorRecord(Record, frozen=True):

@@ -327,19 +327,6 @@ class Condition(Value, frozen=True):
     """True: the agent's resources are not offered while the condition lasts."""
 
 
-class DiskRoom(Value, frozen=True):
-    """The room of an agent's disk for what no request covers: see isolation/disk/room.py."""
-
-    spare_bytes: int
-    """What the agent neither offers nor needs itself. Negative if it offers too much."""
-    team_bytes: int
-    """What each team can keep outside its requests, mostly images."""
-
-    def missing_bytes(self, teams: int) -> int:
-        """How much less `disk` the agent must offer so that all requests of this many teams fit."""
-        return max(0, teams * self.team_bytes - self.spare_bytes)
-
-
 class AgentInfo(Value, frozen=True):
     """Describes an agent. (Mesos: SlaveInfo)"""
 
@@ -359,8 +346,6 @@ class AgentInfo(Value, frozen=True):
     """See capabilities.py."""
     unenforced: Few[Id[str]] = ()
     """What keeps it from separating teams, such as `cgroups` or `project-quotas`: see isolation/unenforced.py."""
-    disk_room: DiskRoom | None = None
-    """None if it does not keep requested disk free."""
 
 
 class TaskReport(Value, frozen=True):

@@ -22,8 +22,6 @@ MAX_PIDS: Final = ContainerSettings().container_pids_limit
 MEM_PER_PID_BYTES: Final = 256 << 10
 """Process ids are tied to memory too. Linux allows one thread for each 128 KiB (kernel.threads-max), so all tasks
 together get at most half."""
-MEM_PER_TERMINAL_BYTES: Final = MIN_MEM_BYTES
-"""So are pseudo-terminals, of which a host has kernel.pty.max."""
 PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
 """About the processor time that the agent needs for one probe, outside the task's limits. A command's supervisor is a
 Python process."""
@@ -156,16 +154,3 @@ def _command_size_error(one: Task | ExecutorInfo) -> str | None:
         return None
     needed = f"{-(-needed_bytes >> 20)} MiB of 'mem'"
     return f"among several teams, its arguments and variables need {needed}; request that much, or use a file"
-
-
-def pinning_error(task: Task, offered_millicpus: int, processors: int | None) -> str | None:
-    """Why the task would pin a larger share of an agent's `processors` than it requests of the agent's cpus, or None.
-    Also None if `processors` is unknown."""
-    one = task.executor or task
-    if not processors or one.limits.pinned_cpus * offered_millicpus <= one.resources.millicpus() * processors:
-        return None
-    needed = scalar_text(-(-one.limits.pinned_cpus * offered_millicpus // processors))
-    return (
-        f"limit 'pinned_cpus' is {one.limits.pinned_cpus}, and this agent offers {scalar_text(offered_millicpus)} cpus "
-        f"on {processors} processors; among several teams, request {needed} 'cpus' here, or pin fewer"
-    )

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import ClassVar
 
 import msgspec
 
-from ...actors.agent_parts import retained_data
 from ...actors.master_parts.tables.entries import TaskEntry
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.access import AccessRule, AccessTable
-from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.executors import ExecutorUpdate
 from ...protocol.messages.registry import (
     FIRST_VERSION,
     AccessRecord,
@@ -130,8 +127,6 @@ class TasksRunAsGranted(KnowsTheRules):
         is_own = team == f"principal {owner}" or team in teams
         if launch.private and not (is_own or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} has the bounds and images of the team {team!r}")
-        if launch.is_only_team and all(len(_top_roles(table)) > 1 for table in self.tables if table.enforced):
-            self.fail(f"a task of {owner!r} runs as that of the only team")
 
 
 def _has_only_bridge(table: AccessTable, principal: str) -> bool:
@@ -141,13 +136,6 @@ def _has_only_bridge(table: AccessTable, principal: str) -> bool:
 def _segments(table: AccessTable, principal: str) -> set[int]:
     named = {rule.segment for rule in table.rules if principal in (rule.name, *rule.members)} - {""}
     return {0 if segment == "open" else int(segment) for segment in named} or {0}
-
-
-def _top_roles(table: AccessTable) -> set[str]:
-    """The top-level roles of the principals that lack the right `all`."""
-    free = {name for rule in table.rules if "all" in rule.rights for name in (rule.name, *rule.members)} | {*TRUSTED}
-    bound = (rule for rule in table.rules if {*(rule.members or (rule.name,))} - free)
-    return {role.partition("/")[0] for rule in bound for role in rule.roles} - {"*"}
 
 
 class TeamsSeeOnlyTheirOwn(KnowsTheRules):
@@ -289,40 +277,6 @@ class TeamsMemoryIsBounded(KnowsTheRules):
                     self.fail(f"the leader keeps {size_bytes} bytes of {what} data of {team!r}, above {most_bytes}")
 
 
-class AgentsMemoryIsBounded(KnowsTheRules):
-    """The encoded tasks and the updates' data that an agent keeps for a team exceed its bounds by at most one item.
-    Command tasks that ran at the same time may exceed them too, because they count only once they have ended."""
-
-    name = "agents-memory-is-bounded"
-    looks_at = (*KnowsTheRules.looks_at, RunTasks, LaunchContainer, ExecutorUpdate)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        #: (agent, team) -> the largest size of its running command tasks so far
-        self._peaks_bytes = Counter[tuple[str, str]]()
-
-    def look(self, event: Event) -> None:
-        super().look(event)
-        limits_bytes = {"tasks": retained_data.MAX_TASK_BYTES, "updates": retained_data.MAX_UPDATE_BYTES}
-        agent = self.agent_on(event.host) if min(limits_bytes.values()) < MAX_CHECKED_BYTES else None
-        if agent is None or not agent.up:
-            return
-        sizes, running = defaultdict[tuple[str, str], list[int]](list), Counter[tuple[str, str]]()
-        queued = [record for queue in set(agent.actor.queues.waiting.values()) for record in queue.tasks]
-        for name, framework in agent.actor.workload.frameworks.items():
-            if team := self.bounded_team(name, framework.info.principal):
-                sizes[team, "tasks"] += (_encoded_bytes(one.task) for one in queued if one.framework_id == name)
-                for run in framework.runs.values():
-                    sizes[team, "updates"] += (len(status.data) for status in run.stream.pending)
-                    sizes[team, "tasks"].append(size_bytes := _encoded_bytes(run.task))
-                    running[agent.name, team] += 0 if run.task.executor or run.stream.terminal else size_bytes
-        self._peaks_bytes |= running
-        for (team, what), kept in sizes.items():
-            excused_bytes = max(kept, default=0) + (self._peaks_bytes[agent.name, team] if what == "tasks" else 0)
-            if sum(kept) - excused_bytes > limits_bytes[what]:
-                self.fail(f"{agent.name} keeps {sum(kept)} bytes of {what} of {team!r}, above {limits_bytes[what]}")
-
-
 def _encoded_bytes(value: object) -> int:
     return len(msgspec.msgpack.encode(value))
 
@@ -337,5 +291,4 @@ ACCESS: tuple[type[ClusterInvariant], ...] = (
     OrdersAreAuthorizedAndAudited,
     SecretsStaySecret,
     TeamsMemoryIsBounded,
-    AgentsMemoryIsBounded,
 )

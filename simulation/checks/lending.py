@@ -7,12 +7,12 @@ from collections import Counter
 from ...actors.agent_parts.workload import Executor, TaskRun
 from ...actors.master import Master
 from ...actors.master_parts.tables.offer_table import Outstanding
-from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
+from ...protocol.messages.containers import ContainerUsage, Usage
 from ...protocol.priorities import REVOCABLE_LABEL
 from ...protocol.resources.bundle import MIB, MILLI, Resources, total
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
-from .base import AGENT, ClusterInvariant
+from .base import ClusterInvariant
 from .sharing import OffersInvariant
 
 
@@ -107,25 +107,6 @@ class IdleTimeEvictsNobody(ClusterInvariant):
                 self.fail(f"{machine.name} has preempted a task, and all have requested only {asked}")
 
 
-class TeamsTakeOnlyTheirShare(ClusterInvariant):
-    """Among several teams, a team's container borrows no memory, and pins no larger share of the host's processors than
-    it has of the agent's cpus."""
-
-    name = "teams-take-only-their-share"
-    looks_at = (LaunchContainer,)
-
-    def look(self, event: Event) -> None:
-        launch = event.message
-        assert isinstance(launch, LaunchContainer)
-        if not launch.has_rivals or event.sender != AGENT or (machine := self.agent_on(event.host)) is None:
-            return
-        if launch.resources.revocable().mem_bytes():
-            self.fail(f"{launch.container_id} borrows memory: {launch.resources}")
-        pinned, processors = launch.limits.pinned_cpus, machine.settings.processors
-        if processors and pinned * machine.settings.resources.millicpus() > processors * launch.resources.millicpus():
-            self.fail(f"{launch.container_id} pins {pinned} of {processors} processors with {launch.resources}")
-
-
 def _requested(owner: TaskRun | Executor) -> Resources:
     return owner.task.resources if isinstance(owner, TaskRun) else owner.total.now()[0]
 
@@ -134,5 +115,4 @@ LENDING: tuple[type[ClusterInvariant], ...] = (
     OnlySpareResourcesAreLent,
     LentResourcesReturn,
     IdleTimeEvictsNobody,
-    TeamsTakeOnlyTheirShare,
 )

@@ -13,7 +13,6 @@ from ...actors.settings import AgentSettings
 from ...features.history.accountant import Accountant
 from ...features.mesos_api.http_agent import AgentApis
 from ...isolation.checks.port import ChecksPort
-from ...isolation.disk.claims import Claim
 from ...isolation.disk.fullness import Space
 from ...protocol import environment
 from ...protocol.ids import AgentId, ContainerId
@@ -60,7 +59,6 @@ class SimAgent:
         self.survivors = Survivors(lambda: world.schedule.now_us)
         """The state that survives an agent crash: running containers and sandboxes."""
         self.runs = runs
-        self.has_project_quotas = False
         """Whether the `disk` port reports shortages. Commands write at once in any case."""
         self._containerizer: StoppableContainerizer | None = None
         self._executors = executors
@@ -69,7 +67,7 @@ class SimAgent:
         self.host.when_power_lost = self._power_lost
         self.host.when_stuck = self._stuck
         self.host.add_port("containerizer", self._power_on, survives=True)
-        self.host.add_port("sandbox", lambda: FakeSandbox(self.survivors, self.space))
+        self.host.add_port("sandbox", lambda: FakeSandbox(self.survivors))
         self.host.add_port("disk", self._disk)
         self.host.when_disk_changed = self.survivors.when_written = self._disk_changed
         self.host.add_port("exec", lambda: FakeExec(self._signal))
@@ -142,19 +140,7 @@ class SimAgent:
             self.space,
             written=lambda: self.survivors.written_bytes,
             files=lambda: self.survivors.written_files,
-            claims=self.disk_claims,
         )
-
-    def disk_claims(self) -> list[Claim]:
-        """The claims of teams' running containers on the disk's bytes; none without project quotas."""
-        containers, claims = self.survivors.containers if self.has_project_quotas else {}, []
-        for name, one in containers.items():
-            if one.launch.has_rivals and not one.ended:
-                limit_bytes, used_bytes = one.launch.resources.disk_bytes(), self.survivors.written_bytes.get(name, 0)
-                claims.append(
-                    Claim(one.launch.team_name, one.launch.requested_disk_bytes, limit_bytes, limit_bytes, used_bytes)
-                )
-        return claims
 
     def space(self) -> Space:
         """The size of the disk, and what is free."""

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 
-from msgspec.structs import replace
-
-from ...isolation.disk.claims import Claim, shortage
 from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
@@ -16,7 +13,6 @@ from ...protocol.messages.containers import (
     MeasureSandboxes,
     SandboxSize,
     SandboxSizes,
-    TolerateShortage,
 )
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
@@ -27,7 +23,7 @@ _LOOK_US = int(FULL_LOOK_S * 1_000_000)
 
 class FakeDisk:
     """Reports disk usage. `space` returns the free space, and `written` and `files` the usage per sandbox. Call `look`
-    after a change, because the port polls only while the disk is full, or there are `claims` on it."""
+    after a change, because the port polls only while the disk is full."""
 
     def __init__(
         self,
@@ -35,10 +31,7 @@ class FakeDisk:
         listener: Address = local("agent"),  # noqa: B008 (a constant string)
         written: Callable[[], Mapping[ContainerId, int]] = dict,
         files: Callable[[], Mapping[ContainerId, int]] = dict,
-        claims: Callable[[], Sequence[Claim]] = list,
     ) -> None:
-        self._claims = claims
-        self._is_balancing = self._is_short = self._is_tolerated = False
         self._space = space
         self._listener = listener
         self._written, self._files = written, files
@@ -51,15 +44,12 @@ class FakeDisk:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, MeasureSandboxes) and principal == LOCAL:
-            written, files, space = self._written(), self._files(), self._space()
-            inode_bytes = space.inodes and space.size_bytes // space.inodes
+            written, files = self._written(), self._files()
             sizes = (
-                SandboxSize(name, written.get(name, 0), 1 + files.get(name, 0), "all of it", inode_bytes=inode_bytes)
+                SandboxSize(name, written.get(name, 0), 1 + files.get(name, 0), "all of it")
                 for _, name in message.containers
             )
             self._outlet.send(sender, SandboxSizes(tuple(sizes)))
-        elif isinstance(message, TolerateShortage) and principal == LOCAL:
-            self._is_tolerated = message.is_tolerated
         elif isinstance(message, LookAtDisk) and principal == LOCAL:
             self.look(asked=True)
         else:
@@ -84,18 +74,6 @@ class FakeDisk:
         if self._lacking and not self._waits:
             self._waits = True
             self._outlet.call_later(_LOOK_US, self._look_again)
-        if not self._is_balancing and self._claims():
-            self._balance()
-
-    def _balance(self) -> None:
-        report = shortage(self._space(), LOW_BYTES, claims := self._claims(), ())
-        self._is_tolerated &= report.free < report.needed
-        if not self._closed and (self._is_short or report.free < report.wanted):
-            self._is_short = report.free < report.wanted
-            self._outlet.send(self._listener, replace(report, is_tolerated=self._is_tolerated))
-        self._is_balancing = bool(claims) and not self._closed
-        if self._is_balancing:
-            self._outlet.call_later(_LOOK_US // 2, self._balance)
 
     def _look_again(self) -> None:
         self._waits = False

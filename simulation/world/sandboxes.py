@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-
-from ...isolation.disk.fullness import Space
 from ...protocol.ids import Address, ContainerId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
 from ...protocol.messages.listings import DirectoryEntry, FileList, ListFiles
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
-from ...protocol.sandbox_age import EndedSandbox, fair_removals
 from .containers import Survivors
 
 MAX_READ_BYTES = 256 << 10
 
 
 class FakeSandbox:
-    """The `sandbox` port over the files that `Survivors` holds. `space` returns the disk's space."""
+    """The `sandbox` port over the files that `Survivors` holds."""
 
-    def __init__(self, survivors: Survivors, space: Callable[[], Space] = lambda: Space(0, 0)) -> None:
-        self._space = space
+    def __init__(self, survivors: Survivors) -> None:
         self._survivors = survivors
 
     def start(self, outlet: Outlet) -> None:
@@ -70,7 +65,7 @@ class FakeSandbox:
 
     def _collect(self, message: CollectGarbage) -> GarbageCollected:
         removed = []
-        for container_id in self._fairly_expired(message) if message.teams else self._expired(message):
+        for container_id in self._expired(message):
             removed.append(container_id)
             del self._survivors.ended_us[container_id]
             self._survivors.written_bytes.pop(container_id, None)
@@ -78,23 +73,9 @@ class FakeSandbox:
             for key in [key for key in self._survivors.files if key[1] == container_id]:
                 del self._survivors.files[key]
                 self._survivors.kept_from.pop(key, None)
-        pending, (_, free_bytes, _, free_inodes) = len(self._survivors.ended_us), self._space()
-        return GarbageCollected(tuple(removed), self._survivors.free_permille, 0, pending, (), free_bytes, free_inodes)
+        return GarbageCollected(tuple(removed), self._survivors.free_permille, 0, len(self._survivors.ended_us))
 
     def _expired(self, message: CollectGarbage) -> list[ContainerId]:
         age_us = message.max_age_ms * 1_000 * max(0, self._survivors.free_permille - 100) // 900
         oldest_us = self._outlet.now_us() - age_us
         return [name for name, at in self._survivors.ended_us.items() if at < oldest_us and name not in message.keep]
-
-    def _fairly_expired(self, message: CollectGarbage) -> Iterator[ContainerId]:
-        survivors, now_us = self._survivors, self._outlet.now_us()
-        teams = {name: message.teams.get(framework_id, "") for framework_id, name in survivors.files}
-        ended = [
-            EndedSandbox((now_us - at) // 1_000, name, teams.get(name, ""), survivors.written_bytes.get(name, 0))
-            for name, at in survivors.ended_us.items()
-            if name not in message.keep
-        ]
-        for name in fair_removals(ended, message.max_age_ms, lambda: survivors.free_permille, message.spared_bytes):
-            yield ContainerId(name)
-            if 0 < message.until_free_bytes <= self._space().free_bytes:
-                return

@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
-from mesos_actor.isolation.disk.exemption import within_quotas
 from mesos_actor.isolation.disk.image import mount_image
 from mesos_actor.isolation.disk.isolator import DiskIsolator
-from mesos_actor.isolation.disk.ledger import CLOSED, space_of
-from mesos_actor.isolation.disk.leftovers import leftover_bytes, remove_project
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
-from mesos_actor.isolation.disk.projects import DiskProjects
-from mesos_actor.isolation.disk.quota import ProjectQuotas, allocates_ahead, why_no_quotas
+from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
-from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.linux import LinuxContainerizer
 from mesos_actor.isolation.pipeline.volume_paths import directory_of
-from mesos_actor.isolation.removal import remove_tree
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import (
@@ -44,9 +35,6 @@ from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import FRAMEWORK, RealBench
-from tests.isolation.images.image_files import archive, member
-from tests.isolation.images.test_caches import large, limited
-from tests.isolation.images.test_store import MemorySource
 
 pytestmark = pytest.mark.cgroup
 
@@ -179,11 +167,11 @@ def test_project_quota_stops_a_hog_and_sees_what_is_deleted(
 
     quotas = ProjectQuotas(str(ext4))
     projects = range(FIRST_PROJECT, FIRST_PROJECT + 20)
-    assert [quotas.limit_bytes(project) for project in projects].count(14 * MIB) == 3
+    assert [quotas._read(project)[0] * UNIT_BYTES for project in projects].count(14 * MIB) == 3
     bench.send(KillContainer(NEIGHBOUR, 0))
     bench.expect(ContainerExited, NEIGHBOUR)
     bench.forget(HOG, HOLDER, NEIGHBOUR)
-    assert not any(quotas.limit_bytes(project) for project in projects)
+    assert not any(quotas._read(project)[0] * UNIT_BYTES for project in projects)
     quotas.close()
 
 
@@ -202,94 +190,8 @@ def test_a_volume_cannot_be_filled_beyond_its_project_quota_until_it_is_grown(ex
     assert (fits(14), fits(16)) == (True, False)
     assert not port._tend(TendVolume("limit", volume, 20 * MIB)).error
     assert (fits(29), fits(31)) == (True, False)
-    assert not port._tend(TendVolume("limit", volume, 20 * MIB, True)).error
-    (path / "file").unlink()
-    assert (fits(20), fits(21)) == (True, False)
-    for limits_files in (True, False):
-        assert not port._tend(TendVolume("limit", volume, 0, limits_files)).error
-        done = subprocess.run(["sh", "-c", "rm -f file; seq 2600 | xargs touch"], cwd=path, user=65534, check=False)
-        assert bool(done.returncode) == limits_files
 
 
-def test_a_volume_has_its_share_of_the_inodes_until_it_is_destroyed(ext4: Path) -> None:
-    port, volume = VolumesPort(ext4), VolumeDirectory("eng", "v", "0a")
-    for action in ("create", "limit", "limit"):
-        assert not port._tend(TendVolume(action, volume, 40 * MIB, True)).error
-    with closing(ProjectQuotas(str(directory_of(ext4, volume)))) as quotas:
-        (size_bytes, inodes), space = quotas.both_limits(quotas.project()), space_of(ext4)
-        assert inodes / space.inodes == pytest.approx(size_bytes / space.size_bytes, rel=0.01)
-
-        port._close_quota(volume)
-
-        assert quotas.both_limits(quotas.project()) == CLOSED
-
-
-def test_root_keeps_to_a_quota_only_when_it_asks_to(ext4: Path) -> None:
-    port, volume = VolumesPort(ext4), VolumeDirectory("eng", "v", "0a")
-    assert not port._tend(TendVolume("create", volume)).error
-    assert not port._tend(TendVolume("limit", volume, MIB, True)).error
-    file = directory_of(ext4, volume) / "file"
-
-    with pytest.raises(OSError, match="quota"), within_quotas():
-        file.write_bytes(bytes(2 * MIB))
-
-    assert file.write_bytes(bytes(2 * MIB)) == 2 * MIB
-
-
-def test_the_directories_that_an_image_needs_are_made_within_its_quota(ext4: Path) -> None:
-    (root := ext4 / "root").mkdir()
-    with closing(DiskProjects(quotas := ProjectQuotas(str(ext4)))) as projects:
-        quotas.set_limit(projects.give_to_team(str(root)), MIB, 3)
-    fields = {"namespaces": ["mount"], "root": str(root), "directories": ["/a/b/c/d"]}
-    program = f"from mesos_actor.isolation.confinement.entry import enter; enter({fields})"
-
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
-
-    assert "quota exceeded" in done.stderr and len(list(root.rglob("*"))) == 2
-
-
-def test_an_evicted_layer_counts_for_its_team_while_one_of_its_files_is_open(ext4: Path) -> None:
-    caches = limited(ext4 / "images")
-    store = caches.of("lab")
-    store.add(MemorySource(archive(member("kept", b"x" * 400_000))), "first")
-
-    with next(ext4.rglob("kept")).open("rb"):
-        with pytest.raises(ImageError, match="bytes that are left"):
-            store.add(large("a"), "second")
-        caches.of("ads").add(large("a"), "second")
-        image = store.add(MemorySource(archive(member("small", bytes(60_000)))), "small")
-        with pytest.raises(ImageError, match="a copy of this image"):
-            store.hold(image.image_id, "c", is_copied=True)
-
-    store.collect(MIB)
-    assert store.hold(image.image_id, "c", is_copied=True)
-    store.add(large("a"), "second")
-
-
-@pytest.mark.usefixtures("_only_in_the_machine")
-def test_on_xfs_a_removed_sandbox_is_freed_at_once_or_counts_as_a_leftover(tmp_path: Path) -> None:
-    (work := tmp_path / "xfs").mkdir()
-    script = "modprobe -a loop xfs; truncate -s 300M disk && mkfs.xfs -q disk && mount -o loop,prjquota disk xfs"
-    subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True)
-    with ExitStack() as stack:
-        stack.callback(subprocess.run, ["umount", "-l", str(work)], check=True)
-        assert allocates_ahead(work) and not allocates_ahead(tmp_path)
-        projects = stack.enter_context(closing(DiskProjects(ProjectQuotas(str(work)))))
-        for is_open in (False, True):
-            (sandbox := work / f"open-{is_open}").mkdir()
-            projects.give_to_team(str(sandbox))
-            file = stack.enter_context((sandbox / "file").open("wb"))
-            for piece in range(2_048):  # many extents take long to free
-                os.posix_fallocate(file.fileno(), piece << 15, 1 << 14)
-            if not is_open:
-                file.close()
-
-            assert remove_project(work, sandbox, remove_tree)
-
-            assert leftover_bytes(work).total() // MIB == 32 * is_open
-
-
-@pytest.mark.usefixtures("_only_in_the_machine")
 def test_a_disk_image_has_project_quotas_and_is_mounted_again_after_a_reboot(tmp_path: Path) -> None:
     subprocess.run(["modprobe", "-a", "loop", "ext4", "quota_v2"], check=False)
     mount_image(tmp_path, 64 * MIB)

@@ -83,7 +83,6 @@ def test_project_quota_counts_and_refuses(ext4: Path) -> None:
             quotas.assign(descriptor, project)
             os.close(descriptor)
         quotas.set_limit(5_000, 4 * MIB)
-        assert quotas.limit_bytes(5_000) == 4 * MIB
         (ext4 / "one" / "sub").mkdir()
         (ext4 / "one" / "sub" / "a").write_bytes(b"x" * (2 * MIB))
         os.sync()

@@ -23,7 +23,6 @@ from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint
-from mesos_actor.isolation.network.rules import OF_SEGMENT
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
@@ -82,7 +81,7 @@ class NetworkBench(RealBench):
     def __init__(self, work_dir: Path) -> None:
         self.serial = 0
         # The kernel loads them by itself, one after the other, which takes 15 s in the emulated machine.
-        modules = "nf_tables nft_chain_nat nft_nat nft_masq nft_fib_ipv4 nft_ct nft_limit nf_conntrack_netlink"
+        modules = "nf_tables nft_chain_nat nft_nat nft_masq nft_fib_ipv4 nft_ct nf_conntrack_netlink"
         do(f"modprobe -a bridge veth {modules}")
         do("ip link set lo up")
         do("ip netns add outside")
@@ -273,11 +272,11 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
             published.sendto(*published.recvfrom(99))
             assert client.recvfrom(99) == (b"question", (host, 31_005))
 
-        for client, first in ((mate, 32_768), (rival, 39_826)):
+        for client in (mate, rival):
             client.sendto(b"question", (OUTSIDE, 9_000))
             _, sender = outside.recvfrom(99)
             outside.sendto(b"answer", sender)
-            assert (client.recv(99), sender[0], first <= sender[1] < first + 7_058) == (b"answer", HOST, True)
+            assert (client.recv(99), sender[0], 32_768 <= sender[1] <= 60_999) == (b"answer", HOST, True)
 
         # The published port moves to the other team, while its client goes on sending from one port.
         isolator.cleanup(launches[0].container_id)
@@ -362,5 +361,3 @@ def test_a_segments_published_ports_are_closed_to_other_segments(bench: NetworkB
                 assert db.recv(99) == data
         reader.sendto(b"outside", (HOST, 31_007))
         assert [ads.recv(99) for _ in range(3)] == [b"ads", b"ads", b"outside"]
-        from_outside = (one for one in NetworkHost().connections() if (one.source, one.udp_port) == (OUTSIDE, 31_007))
-        assert sorted(one.mark for one in from_outside if one.reply_source == "172.29.0.2") == [0, OF_SEGMENT]

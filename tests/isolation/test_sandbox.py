@@ -65,9 +65,8 @@ class Files:
         assert isinstance(answer, FileData)
         return answer
 
-    def collect(self, max_age_ms: int, *keep: ContainerId, **teams: str) -> set[str]:
-        named = {FrameworkId(name): teams[name] for name in teams}
-        return self.carry_out(CollectGarbage(max_age_ms, tuple(keep), teams=named, has_rivals=bool(teams)))
+    def collect(self, max_age_ms: int, *keep: ContainerId) -> set[str]:
+        return self.carry_out(CollectGarbage(max_age_ms, tuple(keep)))
 
     def carry_out(self, order: CollectGarbage) -> set[str]:
         async def until_told() -> Message:
@@ -283,66 +282,3 @@ def test_directory_name_never_leads_elsewhere(name: str) -> None:
 
 def test_long_names_stay_different() -> None:
     assert directory_name("id", "x" * 300 + "a") != directory_name("id", "x" * 300 + "b")
-
-
-@pytest.mark.parametrize("hides_its_size", [False, True])
-def test_the_team_that_has_most_loses_its_sandboxes_first(
-    files: Files, monkeypatch: pytest.MonkeyPatch, hides_its_size: bool
-) -> None:
-    files.make(A, age_s=60)
-    files.make(expired := ContainerId("expired"), age_s=7_200)
-    hog = Path(sandbox_of(files.work_dir, FrameworkId("hog"), B))
-    hog.joinpath(*["d"] * (101 if hides_its_size else 0)).mkdir(parents=True)
-    (hog / "waste").write_bytes(bytes(0 if hides_its_size else 4 << 20))
-    monkeypatch.setattr(files.port, "_free_permille", lambda _: 50 if hog.exists() else 1_000)
-
-    assert files.collect(3_600_000, hog="lab") == {expired, B}
-
-
-def test_a_locked_file_delays_only_its_teams_sandboxes_and_a_stop_only_once(
-    files: Files, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    files.make(A, age_s=7_200)
-    (hog := Path(sandbox_of(files.work_dir, FrameworkId("hog"), B))).mkdir(parents=True)
-    for name in ("locked1", "locked2", "locked3"):
-        (hog / name).touch()
-    os.utime(hog, (0, 0))
-    unlocked, unlink, waiters = threading.Event(), os.unlink, list[threading.Thread]()
-
-    def slow_unlink(name: str, *, dir_fd: int | None = None) -> None:
-        if str(name).startswith("locked"):
-            waiters.append(threading.current_thread())
-            unlocked.wait(10)
-        unlink(name, dir_fd=dir_fd)
-
-    monkeypatch.setattr(os, "unlink", slow_unlink)
-    monkeypatch.setattr("mesos_actor.isolation.sandbox_collector.PATIENCE_S", 0.1)
-    deadline_s, removed = time.monotonic() + 5, set[str]()
-    while not (removed and waiters) and time.monotonic() < deadline_s:  # on a slow host, any team can be late
-        removed |= files.collect(3_600_000, hog="lab")
-    files.port.close()
-    unlocked.set()
-    waiters[0].join(10)
-
-    assert (removed, waiters[0].is_alive(), len(list(hog.iterdir()))) == ({A}, False, 2)
-
-
-@pytest.mark.parametrize("has_rivals", [False, True])
-def test_a_slow_removal_is_awaited_with_one_team_and_ends_a_patient_collection_among_several(
-    files: Files, monkeypatch: pytest.MonkeyPatch, has_rivals: bool
-) -> None:
-    files.make(A, age_s=7_200)
-    (slow := Path(sandbox_of(files.work_dir, FrameworkId("slow"), B))).mkdir(parents=True)
-    os.utime(slow, (0, 0))
-
-    def remove_slowly(path: Path, stop: object) -> bool:
-        time.sleep(0.1 if path == slow else 0)
-        return True
-
-    monkeypatch.setattr("mesos_actor.isolation.sandbox_collector.remove_tree", remove_slowly)
-    monkeypatch.setattr("mesos_actor.isolation.sandbox_collector.PATIENCE_S", 0.03)
-    order = CollectGarbage(3_600_000, teams={FrameworkId("slow"): "lab"}, has_rivals=has_rivals, is_patient=True)
-
-    removed = files.carry_out(order)
-
-    assert A not in removed if has_rivals else removed == {A, B}

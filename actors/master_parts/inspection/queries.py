@@ -192,7 +192,6 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
         "mode": agent_mode(view.cluster, agent),
         "cordon": agent.cordon,
     }
-    row |= {"disk_room": asdict(info.disk_room)} if info.disk_room else {}
     if isinstance(agent, AgentEntry):
         row |= {"revocable": amounts(agent.revocable)} if agent.revocable else {}
         offered = (view.offers.get(offer_id) for offer_id in view.offers.of_agent(agent.agent_id))

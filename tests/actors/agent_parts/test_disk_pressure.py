@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from mesos_actor.actors.actor import SendAtOnce
 from mesos_actor.actors.agent_parts.disk_pressure import MEASURE_AGAIN_US, biggest_writer
 from mesos_actor.protocol.ids import AgentId, ContainerId
@@ -130,32 +128,9 @@ def test_who_took_most_beyond_what_it_asked_for_is_ended() -> None:
     assert biggest_writer(sizes, {}, "inodes", 1_000) == sizes[1]
 
 
-def test_a_team_does_not_hide_behind_many_small_sandboxes() -> None:
-    small = [SandboxSize(ContainerId(f"c{number}"), GIB, 100 + number) for number in range(20)]
-    sizes, teams = [SandboxSize(A, 2 * GIB, 900), *small], {A: "ads"} | {one.container_id: "lab" for one in small}
-
-    assert biggest_writer(sizes, {}, "space", 15 * GIB, teams) == small[0]
-    assert biggest_writer(sizes, {}, "inodes", 1_000, teams) == small[-1]
-
-
 def test_nobody_is_ended_in_vain() -> None:
     sizes = (SandboxSize(A, 99 * MIB, 5),)
 
     assert biggest_writer(sizes, {}, "space", 1_000 * MIB) is None
     assert biggest_writer(sizes, {}, "space", 990 * MIB) == sizes[0]
     assert biggest_writer((), {}, "space", 0) is None
-
-
-@pytest.mark.parametrize(
-    ("inodes", "used_bytes", "is_incomplete", "ended"),
-    [(100, 0, False, None), (100, 0, True, "lab"), (100, 1 << 20, False, "lab"), (200, 0, False, "lab")],
-)
-def test_a_teams_task_within_its_share_of_the_inodes_is_not_ended_for_anothers_hidden_files(
-    inodes: int, used_bytes: int, is_incomplete: bool, ended: str | None
-) -> None:
-    ads, lab = ContainerId("ads"), ContainerId("lab")
-    sizes = [SandboxSize(ads, 0, 900, "", False, 4_096), SandboxSize(lab, used_bytes, inodes, "", is_incomplete, 4_096)]
-
-    found = biggest_writer(sizes, {ads: 4_096_000, lab: 409_600}, "inodes", 300, {ads: "ads", lab: "lab"})
-
-    assert ended == (found and found.container_id)

@@ -1,4 +1,4 @@
-"""What a team's group may keep of its ended tasks: no ports, and no sandbox that counts for nobody."""
+"""What the tasks of a group share: their ports, and the sandbox that holds their volumes."""
 
 from __future__ import annotations
 
@@ -11,12 +11,7 @@ from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.protocol.messages.containers import (
     CollectGarbage,
     ContainerExited,
-    GarbageCollected,
-    KillContainer,
     LaunchContainer,
-    MeasureSandboxes,
-    SandboxSize,
-    SandboxSizes,
 )
 from mesos_actor.protocol.messages.values import Command, GroupVolume, Offer
 from mesos_actor.protocol.resources.bundle import Resources
@@ -39,8 +34,7 @@ class Pod(Framework):
         self.accept(offers[0], [replace(task, group="g") for task in tasks], refuse_s=99)
 
 
-@pytest.mark.parametrize("crash_after_s", [None, 0.5, 1.2])
-def test_a_group_loses_the_ports_of_an_ended_task(crash_after_s: float | None) -> None:
+def test_a_task_may_bind_the_ports_of_its_group() -> None:
     sim = among_teams(0)
     agent = sim.add_agent("cpus:4;mem:1024;ports:[1-8]")
     sim.add_framework(Pod, principal="eve")
@@ -51,29 +45,15 @@ def test_a_group_loses_the_ports_of_an_ended_task(crash_after_s: float | None) -
         return [tuple(pair for pair in one.closed_ports if pair[0] <= 8) for one in launches]
 
     assert closed() == [((4, 8),)] * 3
-    if crash_after_s is not None:
-        sim.run(crash_after_s)
-        agent.crash()
-        sim.run(1)
-        agent.start()
-    sim.run(2)
-
-    assert closed() == [((1, 1), (4, 8))] * 2
 
 
 @pytest.mark.parametrize("volumes", [(), (GroupVolume("v", "v"),)], ids=["without volumes", "with a volume"])
-def test_an_ended_tasks_sandbox_is_removed_or_counts_for_its_group(
-    bench: Bench, volumes: tuple[GroupVolume, ...], monkeypatch: pytest.MonkeyPatch
+def test_an_ended_tasks_sandbox_is_kept_while_its_group_uses_its_volumes(
+    bench: Bench, volumes: tuple[GroupVolume, ...]
 ) -> None:
     tasks = (command(name, group="g", command=Command(("true",), group_volumes=volumes)) for name in "ab")
     told = bench.tell(M1, run(*tasks))
-    first, second = (one for one in told if isinstance(one, LaunchContainer))
-    monkeypatch.setattr(bench.agent.workload, "teams", lambda: {first.framework_id: "lab"})
+    first, _ = (one for one in told if isinstance(one, LaunchContainer))
     bench.port(ContainerExited(first.container_id, exit_status=0))
 
     assert (first.container_id in only(CollectGarbage, bench.port(FULL)).keep) == bool(volumes)
-    bench.port(GarbageCollected((), 1))
-    names = [name for _, name in only(MeasureSandboxes, bench.port(FULL)).containers]
-    sizes = tuple(SandboxSize(name, 9_000 * (name == first.container_id), 1) for name in names)
-    killed = [one.container_id for one in bench.port(SandboxSizes(sizes)) if isinstance(one, KillContainer)]
-    assert killed == [second.container_id] * len(volumes)

@@ -7,14 +7,11 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from msgspec.structs import replace
 
-from mesos_actor.isolation.cgroups.isolator import limits_of
 from mesos_actor.isolation.cgroups.limits import weight_of
 from mesos_actor.isolation.cgroups.team_weights import TeamWeightsIsolator
 from mesos_actor.isolation.cgroups.tree import CgroupTree, team_key, tree_of
 from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.values import TaskLimits
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.cgroups.plain_tree import launch_of, plain_tree, put
 
@@ -47,30 +44,6 @@ def test_a_teams_weight_follows_its_requests(tmp_path: Path, monkeypatch: pytest
         assert host.weights() == [2_500, 10_000]
         host.isolator.ended(ContainerId("large"))
         assert host.weights() == [5_000, 4]
-
-        host.isolator.killing(ContainerId("tiny0"), 3_600_000)
-        await asyncio.sleep(0.001)
-        assert host.weights() == [5_000, 4]
-        host.isolator.killing(ContainerId("tiny0"), 0)
-        await asyncio.sleep(0.001)
-        host.run("another", "lab", 0.001)
-        assert host.weights() == [5_000, 100]
-        host.isolator.ended(ContainerId("tiny0"))
-        assert host.weights() == [5_000, 4]
-
-    asyncio.run(run())
-
-
-def test_pinned_processors_add_no_weight_on_the_shared_ones(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        host = Host(plain_tree(tmp_path, monkeypatch))
-        for name, team, cpus in (("a", "ads", 1), ("shared", "lab", 0.1), ("pinned", "lab", 4)):
-            host.run(name, team, cpus)
-        pinned = replace(launch_of("pinned", "lab", Resources.of(cpus=4)), limits=TaskLimits(pinned_cpus=4))
-        host.isolator.update(pinned.container_id, pinned)
-
-        assert host.weights() == [100, 10]
-        assert [limits_of(replace(pinned, is_only_team=one)).cpus_request_milli for one in (False, True)] == [0, 4_000]
 
     asyncio.run(run())
 

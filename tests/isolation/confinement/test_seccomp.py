@@ -14,16 +14,12 @@ from mesos_actor.isolation.confinement.seccomp import (
     ALLOW,
     AUDIT_ARCH,
     DENIED,
-    EAFNOSUPPORT,
     ENOSYS,
-    EOPNOTSUPP,
     EPERM,
-    EPROTONOSUPPORT,
     JUDGED,
     LAST_KNOWN,
     Call,
     default_program,
-    with_team_rules,
 )
 from mesos_actor.protocol.errors import InvalidInput
 
@@ -137,69 +133,3 @@ def test_arguments_are_judged(machine: str, name: str, arguments: tuple[int, ...
 def test_machine_without_a_table_is_refused() -> None:
     with pytest.raises(InvalidInput, match=r"seccomp: there is no default profile for 'riscv64'.*use 'none'"):
         default_program((), "riscv64")
-
-
-@pytest.mark.parametrize(
-    ("machine", "arch", "base", "ioctl"),
-    [
-        ("x86_64", 0, 0, 16),
-        ("x86_64", 0, 0x40000000, 514),
-        ("x86_64", I386, 0, 54),
-        ("aarch64", 0, 0, 29),
-        ("aarch64", 0x40000028, 0, 54),
-    ],
-)
-def test_no_abi_sets_a_files_project_and_all_other_calls_are_judged_as_before(
-    machine: str, arch: int, base: int, ioctl: int
-) -> None:
-    default = default_program((), machine)
-    alone, both = (with_team_rules(program, machine) for program in (b"", default))
-    denied = [(ioctl, 0x401C5820), (ioctl, 1 << 32 | 0x401C5820), (ioctl, 0x40086602), (ioctl, 0x40046602), (469, 0)]
-    others = [(ioctl, 0x801C581F), (ioctl, 0x5412), (1, 0x401C5820), (165, 0), (468, 0)]
-
-    def verdicts(program: bytes, calls: list[tuple[int, int]]) -> list[int]:
-        return [verdict(program, machine, base | number, (0, request), arch) for number, request in calls]
-
-    assert {*verdicts(alone, denied), *verdicts(both, denied)} == {EOPNOTSUPP}
-    assert (set(verdicts(alone, others)), verdicts(both, others)) == ({ALLOW}, verdicts(default, others))
-
-
-@pytest.mark.parametrize(
-    ("machine", "arch", "base", "numbers"),
-    [
-        ("x86_64", 0, 0, (56, 272)),
-        ("x86_64", 0, 0x40000000, (56, 272)),
-        ("x86_64", I386, 0, (120, 310)),
-        ("aarch64", 0, 0, (220, 97)),
-        ("aarch64", 0x40000028, 0, (120, 337)),
-    ],
-)
-def test_no_abi_lets_a_team_make_a_user_namespace(machine: str, arch: int, base: int, numbers: tuple[int, int]) -> None:
-    def of(number: int, flags: int) -> int:
-        return verdict(with_team_rules(b"", machine), machine, base | number, (flags, 0), arch)
-
-    assert [of(number, flags) for number in numbers for flags in (0x10020011, 0x3D0F00)] == [EPERM, ALLOW] * 2
-    assert (of(435, 0), of(1, 0x10000000)) == (ENOSYS, ALLOW)
-
-
-@pytest.mark.parametrize(
-    ("machine", "arch", "numbers"),
-    [
-        ("x86_64", 0, (41, 53, 0x40000000 | 41)),
-        ("x86_64", I386, (359, 360)),
-        ("aarch64", 0, (198, 199)),
-        ("aarch64", 0x40000028, (281, 288)),
-    ],
-)
-def test_no_abi_gives_a_team_rare_kinds_of_sockets(machine: str, arch: int, numbers: tuple[int, ...]) -> None:
-    program = with_team_rules(b"", machine)
-    expected = {
-        ALLOW: [(1, 5, 0), (2, 0x80801, 0), (10, 1, 6), (2, 2, 17), (10, 2, 58), (2, 3, 255), (16, 3, 0), (16, 2, 4)],
-        EPROTONOSUPPORT: [(16, 3, 2), (16, 3, 16), (2, 1, 132), (10, 1, 262), (2, 5, 0), (1 << 32 | 16, 3, 2)],
-        EAFNOSUPPORT: [(30, 2, 0), (38, 5, 0), (40, 1, 0)],
-    }
-    for result, kinds in expected.items():
-        assert {verdict(program, machine, number, kind, arch) for number in numbers for kind in kinds} == {result}
-    assert verdict(program, machine, 425, (), arch) == ENOSYS
-    socketcalls = [verdict(program, machine, 102, (call,), arch) for call in (1, 8, 3)]
-    assert socketcalls == ([ENOSYS, ENOSYS, ALLOW] if arch == I386 else [ALLOW] * 3)

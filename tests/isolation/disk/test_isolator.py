@@ -13,10 +13,9 @@ import pytest
 
 from mesos_actor.isolation.disk import scanner as disk_watch
 from mesos_actor.isolation.disk.isolator import WALK_EVERY, DiskIsolator
-from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES, LAST_PROJECT, TEAM_PROJECTS
+from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.scanner import Round, Target
-from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorError, Limitation
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
@@ -142,8 +141,6 @@ class Bench:
     def prepare(self, container_id: ContainerId, disk_mib: int, **fields: Any) -> Contribution:
         self.sandbox(container_id).mkdir(parents=True, exist_ok=True)
         order, sandbox = launch(container_id, disk_mib, **fields), str(self.sandbox(container_id))
-        if order.has_rivals:
-            self.isolator.admit(order, sandbox)
         return self.isolator.prepare(order, sandbox)
 
     def run(self, container_id: ContainerId, disk_mib: int, **fields: Any) -> None:
@@ -477,26 +474,3 @@ def test_fetched_files_that_are_too_much_fail_the_launch(counted: Bench, monkeyp
 def test_without_quotas_the_agent_says_so(bench: Bench) -> None:
     assert [event for event, _ in bench.logged] == ["disk_not_counted"]
     assert bench.logged[0][1]["text"] == "sandboxes are looked at every 15 s instead"
-
-
-def test_a_teams_project_needs_no_free_id_covers_files_and_root_and_outlasts_the_task(counted: Bench) -> None:
-    quotas = counted.quotas
-    assert quotas is not None
-    for directory in (upper := counted.work_dir / "roots" / A / "upper", counted.sandbox(A)):
-        directory.mkdir(parents=True)
-    held = TEAM_PROJECTS[counted.sandbox(A).stat().st_ino % len(TEAM_PROJECTS)]  # by a deleted file that is open
-    quotas.used = dict.fromkeys((*range(FIRST_PROJECT, LAST_PROJECT + 1), held), 4_096)
-
-    counted.prepare(A, 6, team_name="lab")
-    counted.isolator.cleanup(A)
-
-    project = quotas.projects[str(counted.sandbox(A))]
-    assert quotas.projects[str(upper)] == project != held
-    quota_bytes = 16 * MIB + measured(str(upper.parent)).used_bytes
-    assert (quotas.limits[project], quotas.inode_limits[project]) == (quota_bytes, quota_bytes // 4_096)
-
-
-def test_the_only_teams_project_has_no_limit_on_files(counted: Bench) -> None:
-    counted.prepare(A, 6, team_name="lab", is_only_team=True)
-
-    assert counted.quotas is not None and counted.quotas.inode_limits == {FIRST_PROJECT: 0}

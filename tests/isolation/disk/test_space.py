@@ -9,8 +9,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, Space
-from mesos_actor.isolation.disk.ledger import space_of
-from mesos_actor.isolation.disk.space import RESERVE_AGAIN_S, DiskSpacePort
+from mesos_actor.isolation.disk.space import RESERVE_AGAIN_S, DiskSpacePort, space_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (

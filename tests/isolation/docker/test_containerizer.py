@@ -6,19 +6,17 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.isolation.docker import container_thread, team_share
+from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker import container_thread as docker_watch
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
-from mesos_actor.isolation.docker.team_share import TeamShare
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.isolation.pipeline.downloads import Downloads
 from mesos_actor.isolation.pipeline.fetch_target import FetchError
@@ -197,51 +195,6 @@ def test_output_is_in_the_sandbox_and_not_doubled_by_a_restart(
     assert bench.expect(ContainerExited, A) == ContainerExited(A, exit_status=3)
     assert (bench.sandbox(A) / "stdout").read_bytes() == b"abcdef"
     assert (bench.sandbox(A) / "stderr").read_bytes() == b"xy"
-
-
-@pytest.mark.parametrize("is_only_team", [False, True])
-def test_copying_a_teams_output_is_paced_also_after_a_restart(
-    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine, is_only_team: bool
-) -> None:
-    def launch(*arguments: Any) -> LaunchContainer:
-        return replace(make_launch(*arguments), private=True, team_name="lab", is_only_team=is_only_team)
-
-    with patch.object(TeamShare, "pause_s", return_value=0.0) as pause_s:
-        container = followed_anew(bench, launch, engine)
-        pause_s.reset_mock()
-        container.end(0)
-        bench.expect(ContainerExited, A)
-
-    assert pause_s.called != is_only_team
-
-
-@pytest.mark.parametrize("is_killed", [False, True])
-def test_the_exit_waits_for_paced_output_unless_the_task_was_killed(
-    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine, is_killed: bool
-) -> None:
-    engine.says = {"stdout": b"abcdef", "stderr": b""}
-    pause_s = 600 if is_killed else 1
-    with patch.object(container_thread, "LOG_DRAIN_S", 0.4), patch.object(TeamShare, "pause_s", return_value=pause_s):
-        bench.send(replace(make_launch(A, Command(("sleep", "1"))), private=True, team_name="lab"))
-        bench.until(lambda: _holds(bench.sandbox(A) / "stdout", "ab"), "the first piece is copied")
-        if is_killed:
-            bench.send(KillContainer(A, 0))
-        else:
-            only(engine).end(0)
-        bench.expect(ContainerExited, A)
-
-    assert (bench.sandbox(A) / "stdout").read_text() == ("ab" if is_killed else "abcdef")
-
-
-def test_a_teams_threads_pause_for_the_time_of_all_after_a_burst() -> None:
-    share, clock = TeamShare(), Mock(monotonic=lambda: 100.0, thread_time=lambda: 0.15)
-    pauses_s = []
-    with patch.object(team_share, "time", clock):
-        for _ in range(3):
-            with ThreadPoolExecutor(1) as thread:
-                pauses_s.append(thread.submit(share.pause_s).result())
-
-    assert pauses_s == pytest.approx([0, 0.5, 1.25])
 
 
 def test_output_is_whole_before_the_exit_is_told(bench: Any, make_launch: MakeLaunch) -> None:

@@ -42,7 +42,6 @@ def test_everything_at_once() -> None:
             "mesos-actor.container": "a.1",
             "mesos-actor.framework": "f",
             "mesos-actor.agent": "key",
-            "mesos-actor.team": "",
         },
         "OpenStdin": False,
         "Tty": False,

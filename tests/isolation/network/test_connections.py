@@ -7,12 +7,10 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from msgspec.structs import replace
 
 from mesos_actor.isolation.network import connections
 from mesos_actor.isolation.network.commands import Connection, NetworkError, NetworkHost
 from mesos_actor.isolation.network.connections import ConnectionSweeper
-from mesos_actor.isolation.network.rules import OF_SEGMENT
 from tests.isolation.network.pretended_network import PretendedNetwork
 from tests.isolation.network.test_isolator import A, agent, of_team
 
@@ -20,7 +18,7 @@ HOST, REMOTE = "10.0.0.2", "10.0.0.3"
 
 
 class Tracking(PretendedNetwork):
-    """Its table holds 1,000 entries, and reading it takes a second."""
+    """Reading its table takes a second."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
@@ -32,9 +30,6 @@ class Tracking(PretendedNetwork):
 
     def has_conntrack(self) -> bool:
         return True
-
-    def connection_use(self) -> tuple[int, int]:
-        return len(self.entries), 1_000
 
     def connections(self) -> Iterator[Connection]:
         self.now_s += 1
@@ -103,47 +98,6 @@ def test_sweeps_are_bounded_and_the_rest_follows(tmp_path: Path, monkeypatch: py
     assert host.deleted[1:] == ["--orig-src 172.30.0.7"]
 
 
-@pytest.mark.parametrize(
-    ("counts", "terminated"),
-    [
-        ({2: 100, 3: 650}, []),
-        ({2: 300, 3: 200, 4: 150, 5: 110}, ["lab1", "lab2"]),
-        ({2: 500, 3: 260}, ["ads"]),
-        ({2: 125, 6: 800}, []),
-        ({2: 300, 9: 600}, []),
-    ],
-)
-def test_a_full_table_costs_the_team_that_has_most(
-    tmp_path: Path, counts: dict[int, int], terminated: list[str]
-) -> None:
-    host = Tracking(tmp_path / "host")
-    for name in ("ads", "lab1", "lab2", "lab3"):
-        host.isolator.prepare(of_team(name, name[:3]), "")
-    host.isolator.prepare(replace(of_team("operator", ""), private=False), "")
-    host.sweep()
-    host.entries = [one for number, count in counts.items() for one in opened(number, count, is_closed=True)]
-    assert host.sweep() == terminated
-
-
-@pytest.mark.parametrize(
-    ("segment", "mark", "source", "terminated"),
-    [
-        (1, OF_SEGMENT | 1, REMOTE, ["lab"]),
-        (1, 1, REMOTE, []),
-        (0, OF_SEGMENT, REMOTE, []),
-        (1, OF_SEGMENT, "172.30.0.3", ["mate"]),
-    ],
-)
-def test_connections_from_other_hosts_count_only_if_they_come_from_the_containers_segment(
-    tmp_path: Path, segment: int, mark: int, source: str, terminated: list[str]
-) -> None:
-    host = Tracking(tmp_path / "host")
-    for name in ("lab", "mate"):
-        host.isolator.prepare(replace(of_team(name, "lab"), segment=segment), "")
-    host.entries = [Connection(source, HOST, "172.30.0.2", mark=mark)] * 800
-    assert host.sweep() == terminated
-
-
 def test_the_output_of_conntrack_is_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     lines = """\
 tcp      6 431999 ESTABLISHED src=1.0.0.1 dst=1.0.0.2 sport=5 dport=6 src=1.0.0.3 dst=1.0.0.1 sport=6 dport=5 [ASSURED]
@@ -157,10 +111,10 @@ icmp     1 29 src=1.0.0.1 dst=1.0.0.2 type=8 code=0 id=9 src=1.0.0.2 dst=1.0.0.1
     monkeypatch.setenv("PATH", str(tmp_path))
     found = NetworkHost().connections()
     assert [next(found)[2:] for _ in range(4)] == [
-        ("1.0.0.3", 0, False, 6, 0),
-        ("1.0.0.2", 0, True, 6, 0),
-        ("1.0.0.3", 6, False, 0, 9),
-        ("1.0.0.2", 0, False, 0, 0),
+        ("1.0.0.3", 0, False, 6),
+        ("1.0.0.2", 0, True, 6),
+        ("1.0.0.3", 6, False, 0),
+        ("1.0.0.2", 0, False, 0),
     ]
     with pytest.raises(NetworkError, match="not permitted; give the agent CAP_NET_ADMIN"):
         next(found)

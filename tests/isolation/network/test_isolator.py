@@ -62,7 +62,7 @@ def launch(name: ContainerId, *ports: PortMapping, **fields: Any) -> LaunchConta
 
 
 def of_team(name: str, team: str, ports: str = "", is_executor: bool = False) -> LaunchContainer:
-    """A container that asked for the host's network, among several teams."""
+    """A container that asked for the host's network, and belongs to a team."""
     return replace(
         launch(ContainerId(name)),
         resources=Resources.parse(f"cpus:1;ports:[{ports}]" if ports else "cpus:1"),
@@ -178,19 +178,6 @@ def test_next_life_of_the_agent_makes_anew_what_the_host_has_lost(host: Pretende
     assert (host.left(), host.table) == (there, rules)
     joined = [line for line in host.lines if "master" in line]
     assert sorted(joined) == [f"link set dev ma0123abcd-{number} master ma0123abcd-br up" for number in (2, 3)]
-
-
-def test_a_team_leaves_places_at_the_bridge_to_others_also_after_a_restart(host: PretendedNetwork) -> None:
-    def of_team(team: str, name: str) -> LaunchContainer:
-        return replace(launch(ContainerId(name)), private=True, team_name=team)
-
-    first, names = agent(host, "172.30.0.0/29"), [ContainerId(name) for name in "xyz"]
-    for name in names:
-        first.prepare(of_team("lab", name), "/sandbox")
-    second = agent(host, "172.30.0.0/29")
-
-    assert "3 of the bridge's 5 places" in refused(second, of_team("lab", A))
-    assert second.prepare(of_team("ads", B), "/sandbox").env
 
 
 def test_bridge_that_somebody_took_away_is_made_again_for_all(host: PretendedNetwork) -> None:

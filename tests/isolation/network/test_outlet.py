@@ -30,7 +30,7 @@ GATEWAY = "127.0.0.2"
 def test_a_launch_without_a_network_has_one_without_ports_while_it_downloads(tmp_path: Path) -> None:
     host = PretendedNetwork(tmp_path / "host")
     isolator, launch = agent(host), replace(of_team(A, "ads", "31000-31000"), has_team_network=True, segment=3)
-    for other in (replace(launch, has_team_network=False), replace(launch, is_only_team=True)):
+    for other in (replace(launch, has_team_network=False), replace(launch, team_name="")):
         with isolator.outlet(other) as outlet:
             assert (outlet, host.left()) == (None, [])
     with isolator.outlet(launch) as outlet:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint, Plan
-from mesos_actor.isolation.network.rules import SOURCE_PORTS, port_owners, rules, source_ports
+from mesos_actor.isolation.network.rules import port_owners, rules
 from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.periodic import PeriodicIsolator
 from mesos_actor.protocol.ids import ContainerId
@@ -36,9 +36,9 @@ def elements(table: str, name: str) -> list[str]:
     return found[1].split(", ") if found else []
 
 
-def test_only_a_team_among_several_is_routed_also_after_a_restart(host: PretendedNetwork) -> None:
+def test_only_a_teams_container_is_routed_also_after_a_restart(host: PretendedNetwork) -> None:
     first = agent(host)
-    for one in (of_team(A, "ads"), of_team(B, "lab"), replace(of_team(C, "ads"), is_only_team=True)):
+    for one in (of_team(A, "ads"), of_team(B, "lab"), of_team(C, "")):
         first.prepare(one, "")
     host.remove_link("ma0123abcd-br")
     second = NetworkIsolator(host.root.parent / "work", KEY, SUBNET, host)
@@ -140,10 +140,3 @@ def test_many_separate_ports_do_not_slow_every_launch() -> None:
     table = rules(Plan(KEY, SUBNET), endpoints)
     assert time.process_time() - started_s < 1
     assert len(elements(table, "ranges")) == 16_000
-
-
-@pytest.mark.parametrize("highest", [1, 4, 5, 1_023])
-def test_no_two_teams_have_the_same_source_port(highest: int) -> None:
-    parts = [source_ports(number, highest) for number in range(1, highest + 1)]
-    assert ranges.contains((SOURCE_PORTS,), ranges.canonical(parts))
-    assert ranges.size(ranges.canonical(parts)) == ranges.size(tuple(parts)) >= highest

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-import threading
 from pathlib import Path
 from typing import Any
 
@@ -132,18 +130,6 @@ def test_what_an_ended_task_has_written_is_cut_when_followers_had_time(bench: Be
     assert len(bench.schedule.started_s) == looks  # it is done with
 
 
-def test_a_teams_ended_sandbox_with_a_quota_gets_no_copies(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesos_actor.isolation.output.watch.charged_bytes", lambda _: MIB)
-    bench.tell(LaunchContainer(ContainerId("c"), F, Command(("x",)), Resources(), team_name="lab"))
-    make_sandbox(bench.path())
-    bench.write(MIB)
-    bench.tell(ForgetContainer(ContainerId("c")))
-
-    bench.schedule.advance(LAST_LOOK_S + 3)
-
-    assert bench.kept() == MIB
-
-
 def test_short_tasks_are_looked_at_once_and_together(bench: Bench) -> None:
     for number in range(100):
         bench.launch(f"c{number}")
@@ -172,26 +158,6 @@ def test_containers_of_a_former_life_are_looked_at_at_once(bench: Bench) -> None
     bench.schedule.advance(0.5)
 
     assert 128 * KIB <= bench.kept() <= 260 * KIB
-
-
-def test_a_teams_slow_rotations_do_not_delay_anothers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    teams = {f"{team}{number}": team for team in ("lab", "ads") for number in range(output_watch.THREADS)}
-    all_at_once = threading.Barrier(len(teams) + 1, timeout=60)
-
-    async def main() -> None:
-        port = BoundedOutput(inner := Inner(), OutputWatch(tmp_path, OutputLimit(64 * KIB, 3)))
-        port.start(inner)  # type: ignore[arg-type]
-        known = tuple(KnownSandbox(ContainerId(name), F, team_name=team) for name, team in teams.items())
-        port.on_message(AGENT, "", Principal("local"), RecoverContainers((), sandboxes=known))
-        await asyncio.to_thread(all_at_once.wait)
-        port.close()
-
-    files = Bench(tmp_path, OutputLimit())
-    for name in teams:
-        make_sandbox(files.path(name))
-        files.write(MIB, name)
-    monkeypatch.setattr(output_watch, "_rotated", lambda *_: str(all_at_once.wait()))
-    asyncio.run(main())
 
 
 def test_strangers_change_nothing(bench: Bench) -> None:

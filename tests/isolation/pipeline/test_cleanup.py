@@ -88,30 +88,3 @@ def test_a_container_that_is_handed_in_twice_is_cleaned_up_once() -> None:
     forgetful, _, _ = cleaned(A, B, A)
 
     assert forgetful == [A, B, B]
-
-
-def test_one_teams_slow_cleanup_delays_no_other_teams() -> None:
-    other_is_clean, order = threading.Event(), list[ContainerId]()
-
-    class Slow(BaseIsolator):
-        name = "slow"
-
-        def cleanup(self, container_id: ContainerId) -> None:
-            if container_id == A:
-                other_is_clean.wait(5)
-            order.append(container_id)
-            if container_id == B:
-                other_is_clean.set()
-
-    async def clean() -> None:
-        loop = asyncio.get_running_loop()
-        cleaner = Cleaner(Isolation([Slow()]), Told(loop), loop, 1_000, lambda: False)  # type: ignore[arg-type]
-        for container_id, team in ((A, "lab"), (C, "lab"), (B, "ads")):
-            cleaner.add(container_id, team)
-        while len(order) < 3:
-            await asyncio.sleep(0.005)
-        cleaner.close()
-
-    asyncio.run(asyncio.wait_for(clean(), 10))
-
-    assert order == [B, A, C]

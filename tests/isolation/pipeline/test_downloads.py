@@ -12,7 +12,6 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from socketserver import StreamRequestHandler, TCPServer
-from typing import BinaryIO
 from unittest.mock import Mock, patch
 
 import pytest
@@ -28,7 +27,6 @@ from mesos_actor.isolation.pipeline.helper_process import Failed
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.validation.uris import parse_uri
-from tests.isolation.disk.test_ledger import Disk
 
 OK = b"200 OK\r\n\r\n"
 NEVER = threading.Event()
@@ -218,29 +216,6 @@ def test_a_download_counts_for_its_sandbox_from_its_start_until_it_is_closed(
     assert (file.closed, downloads.size_bytes(tmp_path)) == (True, 0)
 
 
-@pytest.mark.parametrize(
-    ("option", "requested_mib", "leaves_quota"), [("", 100, False), ("#cache", 100, True), ("#cache", 970, False)]
-)
-def test_a_teams_download_leaves_its_quota_only_for_the_cache_and_if_no_other_quota_has_the_room(
-    server: Server, tmp_path: Path, option: str, requested_mib: int, leaves_quota: bool
-) -> None:
-    server.responses, disk = [OK + bytes(2 << 20)], Disk(tmp_path)
-    disk.admit("a", requested_mib)
-    sandbox, downloads, made = disk.sandbox("a"), Downloads(ContainerSettings(), disk.ledger), list[os.stat_result]()
-
-    def note(file: BinaryIO, _sha256: str) -> None:
-        assert Path(f"/proc/self/fd/{file.fileno()}").readlink().parent == sandbox
-        made.append(os.fstat(file.fileno()))
-
-    with patch(f"{Downloads.__module__}.verify", note):
-        fetch([parse_uri(f"{server.url}/a{option}")], str(sandbox), NEVER, sources=Sources(downloads))
-
-    assert (0 in disk.kernel.projects.values(), bool(downloads._entries)) == (leaves_quota, leaves_quota)
-    assert os.path.samestat(made[0], found := (sandbox / "a").stat()) != leaves_quota
-    assert (found.st_size, found.st_mode & 0o777) == (2 << 20, 0o644)
-    downloads.shrink(0)
-
-
 def test_a_cached_file_needs_no_network(server: Server, tmp_path: Path) -> None:
     sources = Sources(Downloads(ContainerSettings()), outlet=(outlet := Mock(return_value=None)))
     for _ in range(2):
@@ -250,9 +225,9 @@ def test_a_cached_file_needs_no_network(server: Server, tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the user")
-@pytest.mark.parametrize(("has_rivals", "user_id"), [(False, 0), (True, 65_534)])
-def test_among_teams_a_download_connects_as_the_tasks_user(
-    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_rivals: bool, user_id: int
+@pytest.mark.parametrize(("connects_as_user", "user_id"), [(False, 0), (True, 65_534)])
+def test_a_teams_download_connects_as_the_tasks_user(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, connects_as_user: bool, user_id: int
 ) -> None:
     origins, owner = list[Origin](), (65_534, 65_534, Reader(65_534, ()))
 
@@ -262,7 +237,9 @@ def test_among_teams_a_download_connects_as_the_tasks_user(
 
     monkeypatch.setattr(server, "verify_request", note)
 
-    fetch([parse_uri(f"{server.url}/a")], str(tmp_path), NEVER, owner, sources=Sources(has_rivals=has_rivals))
+    fetch(
+        [parse_uri(f"{server.url}/a")], str(tmp_path), NEVER, owner, sources=Sources(connects_as_user=connects_as_user)
+    )
 
     assert (origins, (tmp_path / "a").read_bytes()) == ([user_id], b"12345")
 

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from unittest.mock import patch
 
 import pytest
 
-from mesos_actor.isolation.pipeline.cleanup import Cleaner
 from mesos_actor.isolation.pipeline.isolator import (
     BaseIsolator,
     Contribution,
@@ -20,16 +18,14 @@ from mesos_actor.isolation.pipeline.isolator import (
     Limitation,
 )
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
+from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
-    ContainersRecovered,
     ContainerStarted,
     ContainerUsage,
     ForgetContainer,
     KillContainer,
-    KnownSandbox,
     LaunchContainer,
     MeasureContainers,
     RecoverContainers,
@@ -57,7 +53,6 @@ class Diary(BaseIsolator):
         self.adds = adds or Contribution()
         self.ending = Ending()
         self.is_slow = False
-        self.kills: list[tuple[ContainerId, int]] = []
         self.left: tuple[ContainerId, ...] = ()
         self.watch: IsolatorContext | None = None
 
@@ -78,9 +73,6 @@ class Diary(BaseIsolator):
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         self._note("started")
-
-    def killing(self, container_id: ContainerId, grace_ms: int) -> None:
-        self.kills.append((container_id, grace_ms))
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         self._note(f"update {launch.resources}")
@@ -219,7 +211,6 @@ def test_isolator_ends_what_went_past_a_limit_of_its_own(made: Made) -> None:
 
     exited = bench.expect(ContainerExited, A)
     assert (exited.signal, exited.limitation, exited.text) == (9, "disk", "disk limit of 1 MiB exceeded")
-    assert one.kills == [(A, 0)]
 
 
 @pytest.mark.cluster
@@ -231,20 +222,6 @@ def test_failed_launches_are_taken_back(made: Made) -> None:
     bench.expect(ContainerFailed, B)
 
     bench.until(lambda: {f"1 cleanup {A}", f"1 cleanup {B}"} <= set(diary), f"cleaned up; {diary}")
-
-
-@pytest.mark.cluster
-def test_a_launch_that_only_waits_for_room_is_not_refused(made: Made, monkeypatch: pytest.MonkeyPatch) -> None:
-    diary: list[str] = []
-    one = Diary("1", diary)
-    monkeypatch.setattr(one, "admit", lambda *_: lambda _cancelled: diary.append("waited"))
-    monkeypatch.setattr("mesos_actor.isolation.pipeline.pipeline.MAX_PREPARING", 0)
-    bench = made(one)
-
-    bench.send(launch(A, Command(("true",)), team_name="lab"))
-
-    bench.expect(ContainerStarted, A)
-    assert diary.index("waited") < diary.index("1 prepare")
 
 
 @pytest.mark.cluster
@@ -300,21 +277,6 @@ def test_leftovers_of_a_former_life_are_cleaned_up(made: Made) -> None:
 
     bench.until(lambda: "1 cleanup left.000000000009" in diary, f"cleaned up; {diary}")
     assert f"1 cleanup {A}" not in diary
-
-
-@pytest.mark.cluster
-def test_a_recovered_container_is_cleaned_up_on_its_teams_thread(made: Made) -> None:
-    bench = made(Diary("1", []))
-    bench.send(launch(A, Command(("true",))))
-    bench.expect(ContainerExited, A)
-    bench.restart_agent()
-    bench.send(RecoverContainers((A,), sandboxes=(KnownSandbox(A, FrameworkId("f"), team_name="lab"),)))
-    bench.expect(ContainersRecovered)
-
-    with patch.object(Cleaner, "add") as add:
-        bench.send(ForgetContainer(A))
-
-    add.assert_called_once_with(A, "lab")
 
 
 @pytest.mark.cluster

@@ -274,24 +274,6 @@ def test_shared_memory_is_the_tasks_own(bench: Bench, user: str, container: Cont
     assert namespace != str(Path("/proc/self/ns/ipc").readlink())
 
 
-@pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
-def test_a_teams_task_can_keep_open_only_a_copy_of_its_secret(bench: Bench, user: str) -> None:
-    name = bench.launch("stat -c '%d %a %u' $MESOS_ACTOR_SECRETS/db", None, user)
-
-    device, mode, user_id = bench.output(name).split()
-
-    original = (bench.work_dir / "secrets" / name / "db").stat()
-    assert int(device) != original.st_dev and (mode, int(user_id)) == ("400", original.st_uid)
-
-
-@pytest.mark.parametrize("container", [None, ContainerSpec()])
-@pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
-def test_terminals_are_the_tasks_own_and_limited(bench: Bench, user: str, container: ContainerSpec | None) -> None:
-    script = "ls /dev/pts; exec 3</dev/ptmx; ls /dev/pts; (exec 4</dev/ptmx) || echo refused"
-    with Path("/dev/ptmx").open("rb"):
-        assert bench.output(bench.launch(script, container, user)).split() == ["ptmx", "0", "ptmx", "refused"]
-
-
 @pytest.mark.parametrize("container", [None, ContainerSpec()])
 @pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
 def test_temporary_files_and_processes_are_the_tasks_own(
@@ -325,42 +307,13 @@ def test_tasks_share_no_session_keyring(bench: Bench) -> None:
     assert len({int(bench.output(name)) for name in names} - {-1}) == 2
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root sets project quotas")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only a root agent starts tasks of other users")
 @pytest.mark.parametrize(("user", "container"), [("", None), ("nobody", None), ("nobody", ContainerSpec())])
-def test_a_teams_task_gains_no_privileges_and_sets_no_file_attributes(
-    bench: Bench, user: str, container: ContainerSpec | None
-) -> None:
-    command = Command(
-        ("chattr +d . 2>&1; grep NoNewPrivs /proc/self/status",), shell=True, user=user, container=container
-    )
+def test_a_teams_task_gains_no_privileges(bench: Bench, user: str, container: ContainerSpec | None) -> None:
+    command = Command(("grep NoNewPrivs /proc/self/status",), shell=True, user=user, container=container)
     launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), private=True, team_name="lab")
     bench.send(launch)
 
     output = bench.output(launch.container_id)
-    assert "not supported while setting flags" in output and "NoNewPrivs:\t1" in output
-    assert ExecContexts(bench.work_dir).read(launch.container_id).confine["seccomp"]  # for sessions and checks
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts /sys")
-def test_a_teams_task_off_the_hosts_network_sees_only_its_own_links(bench: Bench) -> None:
-    argv = ("ls", "/sys/class/net", "/sys/devices/virtual/net", "/sys/fs/cgroup")
-    command = Command(argv, user="nobody", container=ContainerSpec(network="none"))
-    launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), private=True, team_name="lab")
-    bench.send(launch)
-
-    links, virtual, cgroups = (set(part.split()[1:]) for part in bench.output(launch.container_id).split("\n\n"))
-    assert links == virtual and "lo" in links and "eth0" not in links
-    assert cgroups == {one.name for one in Path("/sys/fs/cgroup").iterdir()}
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root sets project quotas")
-def test_the_only_teams_task_keeps_privileges_file_attributes_and_the_hosts_terminals(bench: Bench) -> None:
-    command = Command(("true",), user="nobody")
-    launch = LaunchContainer(
-        ContainerId("c"), FrameworkId("f"), command, Resources(), private=True, team_name="lab", is_only_team=True
-    )
-    bench.send(launch)
-
-    bench.expect(ContainerExited, launch.container_id)
-    confine = ExecContexts(bench.work_dir).read(launch.container_id).confine
-    assert "mount" in confine["namespaces"] and not {"no_new_privs", "seccomp", "max_terminals"} & confine.keys()
+    assert "NoNewPrivs:\t1" in output
+    assert ExecContexts(bench.work_dir).read(launch.container_id).confine["no_new_privs"]  # for sessions and checks

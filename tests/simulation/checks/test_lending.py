@@ -6,12 +6,10 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.agent_parts import tasks
 from mesos_actor.actors.framework import command_task
 from mesos_actor.actors.sharing import oversubscription
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.resources.bundle import MIB, Resources
-from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.protocol.validation.team_limits import among_teams_error
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
 from tests.simulation.checks.test_sharing import preempted, running, submit
@@ -27,8 +25,8 @@ def runs(launch: LaunchContainer) -> Run:
 
 
 def lending(permille: int = 700, has_teams: bool = True) -> SimCluster:
-    """One agent with 4 cpus on 2 processors."""
-    settings = {"oversubscription_permille": permille, "processors": 2}
+    """One agent with 4 cpus."""
+    settings = {"oversubscription_permille": permille}
     sim = cluster(agents=1, resources="cpus:4;mem:1024", runs=runs, agent=settings)
     if has_teams:
         set_teams(sim)
@@ -86,32 +84,3 @@ def test_an_old_offer_of_revocable_memory_cannot_be_used() -> None:
     size = Resources.of(cpus=1, mem=32)
     assert "request regular 'mem'" in str(among_teams_error(command_task("t", ["true"], size.as_revocable())))
     assert among_teams_error(command_task("t", ["true"], size.as_revocable(("cpus",)))) is None
-
-
-def test_a_launch_with_borrowed_memory_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(oversubscription.Oversubscription, "_budget", (4_000, 1_024_000))
-    monkeypatch.setattr("mesos_actor.protocol.access.among_teams_error", lambda _: None)
-    sim = lending()
-    submit(sim, 1, LIGHT, "lab", by="eve", revocable=True)
-    with pytest.raises(InvariantViolation, match=r"teams-take-only-their-share: .* borrows memory"):
-        sim.run(3)
-
-
-def pins_one_processor(cpus: float, has_teams: bool = True) -> tuple[TaskState, Reason | None, str]:
-    sim = lending(0, has_teams)
-    mine = submit(sim, 1, LIGHT, "lab", by="eve", cpus=cpus, limits={"pinned_cpus": 1})
-    sim.run(2)
-    return mine.statuses[-1].state, mine.statuses[-1].reason, mine.statuses[-1].message
-
-
-def test_a_team_pins_only_its_share_of_the_processors() -> None:
-    state, reason, text = pins_one_processor(1.999)
-    assert (state, reason) == (TaskState.FAILED, Reason.NO_FREE_PROCESSORS)
-    assert "offers 4 cpus on 2 processors; among several teams, request 2 'cpus'" in text
-    assert pins_one_processor(2)[0] == pins_one_processor(1, has_teams=False)[0] == TaskState.RUNNING
-
-
-def test_a_team_that_pins_more_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tasks, "pinning_error", lambda *_: None)
-    with pytest.raises(InvariantViolation, match=r"teams-take-only-their-share: .* pins 1 of 2"):
-        pins_one_processor(1)

@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.agent_parts import recovery, retained_data, task_kills
+from mesos_actor.actors.agent_parts import recovery
 from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
@@ -25,14 +25,13 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
 from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.operations import ChangeResources
-from mesos_actor.protocol.messages.scheduler import Accept, Offers, Refused, Subscribe, Subscribed, Teardown, Update
+from mesos_actor.protocol.messages.scheduler import Accept, Offers, Refused, Subscribe, Subscribed, Update
 from mesos_actor.protocol.messages.values import Command, Demand, FrameworkInfo, Launch, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.team_limits import MAX_EXECUTOR_STRINGS
 from mesos_actor.simulation.world.containers import Run
-from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import Stubborn, outcome, running, set_quotas, submit
@@ -224,17 +223,12 @@ def ended_tasks(sim: SimCluster, limit: str, principal: str, role: str) -> int:
     return sum(run.stream.terminal and run.role == role for run in sim.agents[0].actor.workload.runs())
 
 
-@pytest.mark.parametrize(("limit", "guard"), [("MAX_TASK_BYTES", "admits_task"), ("MAX_UPDATE_BYTES", "admits_update")])
-def test_an_agent_keeps_a_bounded_amount_of_a_teams_unacknowledged_data(
-    monkeypatch: pytest.MonkeyPatch, limit: str, guard: str
-) -> None:
-    monkeypatch.setattr(retained_data, limit, 25_000)
-    ended = partial(ended_tasks, among_teams(1), limit)
-    assert [ended("eve", "lab"), ended("mallory", "lab"), ended("ann", "ads")] == [3, 3, 3]
-
-    monkeypatch.setattr(retained_data.RetainedData, guard, lambda *_: True)
-    with pytest.raises(InvariantViolation, match="agents-memory-is-bounded"):
-        ended("ann", "ads")
+@pytest.mark.parametrize("limit", ["tasks.MAX_TASK_BYTES", "update_streams.MAX_TOTAL_BYTES"])
+def test_an_agent_keeps_a_bounded_amount_of_unacknowledged_data(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    kind = limit.partition(".")[2]
+    assert ended_tasks(among_teams(1), kind, "eve", "lab") > 3
+    monkeypatch.setattr(f"mesos_actor.actors.agent_parts.{limit}", 25_000)
+    assert ended_tasks(among_teams(1), kind, "eve", "lab") == 3
 
 
 def test_the_data_of_updates_does_not_stay_on_the_disk_of_an_agent() -> None:
@@ -285,38 +279,6 @@ def test_a_teams_messages_take_a_bounded_part_of_an_agents_link(monkeypatch: pyt
     sim.run(8)
 
     assert arrived == {b"lab": 3, b"ads": 3}
-
-
-@pytest.mark.parametrize(
-    ("wanted", "seconds", "lingers"),
-    [
-        ("cpus:1;mem:32", 5, True),
-        ("cpus:1;mem:32", 31, False),
-        ("cpus:1;mem:999", 1, False),
-        ("cpus:1;mem:32;ports:[7-7]", 1, False),
-    ],
-)
-def test_a_removed_frameworks_task_lingers_only_briefly_and_in_nobodys_way(
-    monkeypatch: pytest.MonkeyPatch, wanted: str, seconds: int, lingers: bool
-) -> None:
-    def start(principal: str, role: str, size: str) -> Any:
-        made = One(replace(command_task(role, ["sleep", "999"], Resources.parse(size)), kill_grace_ms=3_600_000))
-        made.roles = (role,)
-        mine = sim.add_framework(lambda: made, principal=principal)
-        sim.until(lambda: TaskState.RUNNING in mine.states(role), 10)
-        return mine
-
-    monkeypatch.setattr(task_kills, "MAX_LINGER_US", 30_000_000)
-    sim = among_teams(0, default_limit_permille=1_000)
-    sim.add_agent("cpus:4;mem:1024;ports:[7-8]", runs=lambda _: Run(duration_us=None, ignores_term=True))
-    assert ask(sim, "eve", Teardown(start("eve", "lab", "cpus:1;mem:512;ports:[7-7]").framework.framework_id, ID)).ok
-    lingering = tuple(sim.agents[0].running())
-    start("ann", "ads", wanted)
-    *_, newest = sim.agents[0].survivors.containers.values()
-    assert newest.launch.after == (() if lingers or seconds > 30 else lingering)
-    sim.run(seconds)
-
-    assert len(sim.agents[0].running()) == 1 + lingers
 
 
 @pytest.mark.parametrize("members", [0, 2], ids=["alone", "before the tasks of an invalid group"])

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections import Counter, deque
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 from unittest.mock import Mock, patch
 
@@ -18,8 +17,7 @@ from mesos_actor.actors.access.framework_index import FrameworkIndex
 from mesos_actor.actors.access.secret_store import SecretStore
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.agent_parts import client_requests, tasks
-from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.actors.agent_parts import client_requests
 from mesos_actor.actors.framework import executor_task
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.features.jobs.batch.scheduler import Batch
@@ -27,11 +25,11 @@ from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
-from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, QueryResult, SetRoleWeight
-from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile, RecoverContainers
+from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile
 from mesos_actor.protocol.messages.events import MAX_EVENTS
 from mesos_actor.protocol.messages.exec_sessions import SignalContainer, StartExec
 from mesos_actor.protocol.messages.hosts import CordonAgent
@@ -43,11 +41,9 @@ from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation, create_volume, reserve, resize_volume
-from mesos_actor.simulation.cluster.agents import DISK_BYTES, DISK_INODES
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
 from mesos_actor.simulation.cluster.rival import Rival
-from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.sandboxes import FakeSandbox
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
@@ -150,7 +146,6 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Viewer, "sees", lambda *_: True, "teams-see-only-their-own"),
         (client_requests, "may_see", lambda *_: True, "teams-see-only-their-own"),
         (Access, "team_of", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),
-        (tasks, "with_access", lambda one, *_: replace(one, is_only_team=True), "tasks-run-as-granted: .* only team"),
         (Access, "may_read", lambda *_: True, "sandboxes-are-private"),
         (FrameworkIndex, "put", lambda *_: None, "tables-agree: the index of frameworks"),
         (Access, "has", lambda *_: True, "orders-are-authorized|nobody-acts|teams-see|sandboxes-are|tasks-run-as"),
@@ -437,8 +432,7 @@ def test_a_team_gets_half_of_an_agents_tasks_a_disk_limit_and_no_port_of_others(
     sim.run(1)
     spec = {"name": "s", "command": ["sleep", "900"], "cpus": "0.01", "mem": 128}
     sent: list[Message] = []
-    for kind in (LaunchContainer, RecoverContainers):
-        sim.world.listen(kind, lambda _host, message: sent.append(message))
+    sim.world.listen(LaunchContainer, lambda _host, message: sent.append(message))
     for owner, role, count in (("intruder", "lab", 6), ("wendy", "web", 1)):
         submit(sim, "service", spec | {"name": role, "role": role, "instances": count}, owner)
         sim.run(3)
@@ -448,12 +442,6 @@ def test_a_team_gets_half_of_an_agents_tasks_a_disk_limit_and_no_port_of_others(
     assert {one.resources.disk_bytes() >> 20 for one in launches} == {1_024}
     assert {one.closed_ports[-1] for one in launches} == {(31_000, 31_009)}
     assert len({queue_of(one) for one in launches}) == 2
-
-    sim.agents[0].crash()
-    sim.agents[0].start()
-    sim.run(1)
-    asked = next(one for one in sent if isinstance(one, RecoverContainers))
-    assert Counter(one.team_name for one in asked.sandboxes) == {"lab": 3, "web": 1}
 
 
 def test_only_an_operator_shrinks_a_teams_volume() -> None:
@@ -629,63 +617,6 @@ def test_an_http_framework_is_told_which_role_it_may_use() -> None:
 
     assert b"set the role to one of: web" in b"".join(exchange.records)
     assert rows(sim, "wendy", "audit")[-1]["order"] == "Subscribe name=f roles=ads user=web"
-
-
-@pytest.mark.parametrize("knows_teams", [True, False])
-def test_a_full_disk_costs_only_the_team_that_filled_it(monkeypatch: pytest.MonkeyPatch, knows_teams: bool) -> None:
-    def writes(launch: LaunchContainer) -> Run:
-        return Run(written_bytes=DISK_BYTES // 2 if launch.principal == "wendy" else 1_000)
-
-    if not knows_teams:
-        monkeypatch.setattr(Workload, "teams", lambda _: {})
-    sim = cluster(agents=1, resources=RESOURCES, runs=writes)
-    sim.clients.ask(lambda name: ChangeAccess(name, RULES))
-    sim.run(1)
-    for owner, role in (("alice", "ads"), ("wendy", "web"), ("wendy", "web")):
-        spec = batch_spec({"name": "b", "role": role, "task": [{"name": "t", "command": ["true"]}]})
-        sim.add_framework(partial(Batch, spec), principal=owner)
-        sim.run(5)
-
-    left = list(sim.agents[0].survivors.written_bytes.values())
-    assert (1_000 in left, left.count(DISK_BYTES // 2) < 2) == (knows_teams, True)
-
-
-@pytest.mark.parametrize("knows_teams", [True, False])
-def test_a_lack_of_inodes_spares_the_team_that_requested_its_share(
-    monkeypatch: pytest.MonkeyPatch, knows_teams: bool
-) -> None:
-    def writes(launch: LaunchContainer) -> Run:
-        return Run(duration_us=100_000_000, written_files=DISK_INODES * (6 if launch.principal == "alice" else 4) // 10)
-
-    if not knows_teams:
-        monkeypatch.setattr(Workload, "teams", lambda _: {})
-    sim = cluster(agents=1, resources=f"cpus:4;mem:1024;disk:{DISK_BYTES >> 20}", runs=writes)
-    sim.clients.ask(lambda name: ChangeAccess(name, RULES))
-    sim.run(1)
-    for owner, role, tenths in (("alice", "ads", 7), ("wendy", "web", 1)):
-        task = {"name": "t", "command": ["true"], "disk": (DISK_BYTES >> 20) * tenths // 10}
-        sim.add_framework(partial(Batch, batch_spec({"name": "b", "role": role, "task": [task]})), principal=owner)
-        sim.run(5)
-
-    assert [row["role"] for row in rows(sim, "olga", "tasks") if row["state"] == "RUNNING"] == [
-        "ads" if knows_teams else "web"
-    ]
-
-
-@pytest.mark.parametrize(
-    ("rules", "has_rivals"), [(RULES, True), (RULES[1::2], False), ((RULES[1], rule("x", roles="*")), True)]
-)
-def test_only_a_team_with_rivals_gets_the_restrictions_that_protect_them(
-    rules: tuple[AccessRule, ...], has_rivals: bool
-) -> None:
-    runs = Mock(return_value=Run())
-    sim = cluster(agents=1, resources=RESOURCES, runs=runs)
-    sim.clients.ask(lambda name: ChangeAccess(name, rules))
-    sim.run(1)
-    run_batch(sim, "wendy", "web")
-    sim.until(lambda: runs.called)
-
-    assert runs.call_args.args[0].has_rivals == has_rivals
 
 
 def test_a_teams_executor_has_the_ports_of_its_tasks() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -39,7 +38,6 @@ from mesos_actor.simulation.cluster.clients import Operator
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.workload import Reserve
 from mesos_actor.simulation.world.containers import Run
-from mesos_actor.simulation.world.volumes import FakeVolumes
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import set_quotas
@@ -276,22 +274,6 @@ def test_a_team_cannot_overfill_one_volume_after_another() -> None:
     assert write(sim, ads, "theirs", theirs.result, 1) is TaskState.FINISHED
     do(sim, db, destroy_volume(CREATE.result))
     assert write(sim, db, "third", other.result, 1) is TaskState.FINISHED
-
-
-def test_a_volume_has_a_limit_on_files_only_among_several_teams() -> None:
-    sim = start(agent={"isolation": "cgroups", "disk_watch_interval_ms": 1_000})
-
-    def allow(*roles: str) -> None:
-        rules = tuple(AccessRule(role, roles=(Role(role),)) for role in roles)
-        sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules))
-        sim.run(2)
-
-    with patch.object(FakeVolumes, "answers", autospec=True, side_effect=FakeVolumes.answers) as port:
-        order(sim, RESERVE, CREATE)
-        allow("db")
-        allow("db", "ads")
-
-    assert [call.args[1].limits_files for call in port.mock_calls if call.args[1].action == "limit"] == [False, True]
 
 
 def test_a_volume_is_not_shrunk_below_its_use_or_before_that_is_known() -> None:

@@ -50,7 +50,7 @@ from typing import Any
 from ..inside import ROOT_LINKS, open_inside
 from ..launcher.spawn import SpawnError
 from ..privacy import hiding
-from . import mounts, namespaces, privileges, terminal, wait_loops
+from . import mounts, namespaces, privileges, terminal
 from .syscalls import processor_error
 
 KNOWN = frozenset(
@@ -63,8 +63,6 @@ KNOWN = frozenset(
     )
 )
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
-
-wait_loops.scripts()  # in the launcher, so that its children share them
 
 
 def enter(fields: dict[str, Any]) -> None:

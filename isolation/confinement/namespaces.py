@@ -230,7 +230,7 @@ class Family:
     def _command(self) -> int:
         """Wait for the command to start and return its pidfd; -1 if the setup failed or the command has ended."""
         told, ancillary, _, _ = self._waiters_end.recvmsg(64, socket.CMSG_SPACE(_CREDENTIALS.size), socket.MSG_PEEK)
-        if told == _HERE:  # otherwise nothing, or a status, which stays for the script
+        if told == _HERE:  # otherwise nothing, or a status, which stays for `be_waiter`
             self._waiters_end.recv(64)
             for _, kind, data in ancillary:
                 if kind == socket.SCM_CREDENTIALS:

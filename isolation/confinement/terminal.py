@@ -40,7 +40,7 @@ def start_relay(forwards_sigterm: bool) -> None:
             linux_calls.set_name("mesos-terminal")
             linux_calls.set_capabilities(0, 0, 0)
             close_all_but(master)
-            be_relay(master, command, [signal.SIGTERM] if forwards_sigterm else [])
+            be_relay(master, command, forwards_sigterm)
         finally:
             os._exit(FAILED)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())

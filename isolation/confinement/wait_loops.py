@@ -1,23 +1,20 @@
-"""What the processes beside a container do once its command has been forked, as scripts (script.py).
+"""What the processes beside a container do once its command has been forked.
 
-namespaces.py describes the waiter and init, and terminal.py the relay. The functions here never return, and need all
-their descriptors open. Standard library only.
+namespaces.py describes the waiter and init, and terminal.py the relay. They are forks of the launcher, and can import
+nothing any more. The functions here never return, and raise OSError if they cannot go on. Standard library only.
 """
 
 from __future__ import annotations
 
-import errno
-import functools
+import contextlib
 import os
 import resource
 import select
 import signal
 import struct
-from collections.abc import Iterable
-from typing import NamedTuple, NoReturn
+from typing import NoReturn
 
 from . import syscalls as linux_calls
-from .script import COMPUTE, SIGSET_BYTES, Address, Field, Script, Step, Variable
 
 FAILED = 127
 """The exit status of a helper that cannot go on."""
@@ -37,151 +34,95 @@ READ_BYTES = 4_096
 MAX_LAST_READS = 256
 """Limit on the relay's reads after the command's exit, because its descendants may still be writing."""
 
-_STATUS_BYTES = 4
-_SIGINFO_BYTES = 128
-_POLLFD = struct.Struct("ihh")
-_POLLED = 4
-_ZEROS = bytes(32)
-"""An empty set of signals, a timeout of 0, and the default action."""
-
-_SELF, _COMMAND, _INIT, _LAUNCHER, _SOCKET, _STOP_SIGNAL, _MASTER, _SIGNALS = (Variable() for _ in range(8))
-_RESULT, _STATUS, _SIGNAL, _TYPED_AT, _LEFT = (Variable() for _ in range(5))
-_INFO, _TYPED, _SHOWN = Variable(_SIGINFO_BYTES), Variable(READ_BYTES), Variable(READ_BYTES)
-_WHILE_IDLE, _WHILE_TYPING = Variable(_POLLED * _POLLFD.size), Variable(_POLLED * _POLLFD.size)
-_SENDER = Field(_INFO, 16, 0xFFFF_FFFF)
-_EXIT_SIGNAL, _EXIT_CODE = Field(_STATUS, 0, 0x7F), Field(_STATUS, 1, 0xFF)
+_STATUS = struct.Struct("i")
 
 
 def be_init(command: int, waiter: int) -> NoReturn:
-    """Reap until the process `command` has ended, and write its wait status to the socket `waiter`."""
-    scripts().init.run({_COMMAND: command, _SOCKET: waiter})
+    """Reap until the process `command` has ended, and write its wait status to the socket `waiter`. After a SIGTERM
+    from outside the namespace, which must be blocked, also wait for all other processes."""
+    pid = status = 0
+    while pid != command:
+        pid, status = os.wait()
+    os.write(waiter, _STATUS.pack(status))
+    if (term := signal.sigtimedwait([signal.SIGTERM], 0)) is not None and term.si_pid == 0:
+        with contextlib.suppress(ChildProcessError):
+            while True:
+                os.wait()
+    os._exit(0)  # the kernel then kills all processes in this namespace
 
 
 def be_waiter(init: int, from_init: int, command: int, launcher: int, stop_signal: int) -> NoReturn:
     """Forward signals to the pidfd `command` until the process `init` has ended. Then end with the status that it has
     written to the socket `from_init`, or else with its own. PASSED_ON and SIGCHLD must be blocked."""
     os.set_blocking(from_init, False)
-    values = {_INIT: init, _SOCKET: from_init, _COMMAND: command, _LAUNCHER: launcher, _STOP_SIGNAL: stop_signal}
     _forbid_core_dump()
-    scripts().waiter.run(values | {_SELF: os.getpid()})
+    while True:
+        received = signal.sigwaitinfo((*PASSED_ON, signal.SIGCHLD))
+        is_stop = received.si_signo == signal.SIGTERM and stop_signal
+        if received.si_signo == signal.SIGCHLD:
+            pid, status = os.waitpid(init, os.WNOHANG)
+            if pid:
+                told = _read(from_init)
+                _end_with(_STATUS.unpack(told)[0] if told else status)
+        elif is_stop or received.si_pid != launcher:
+            with contextlib.suppress(OSError):  # the command has just exited
+                signal.pidfd_send_signal(command, stop_signal if is_stop else received.si_signo)
 
 
-def be_relay(master: int, command: int, forwarded: Iterable[int]) -> NoReturn:
-    """Copy from INPUT to the terminal `master`, and from that to OUTPUT. End as the process `command` does. The signals
-    in `forwarded`, which must be blocked, are sent to it."""
+def be_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
+    """Copy from INPUT to the terminal `master`, and from that to OUTPUT. End as the process `command` does. With
+    `forwards_sigterm`, send that signal, which must be blocked, on to it."""
     os.set_blocking(master, False)
     os.set_blocking(INPUT, False)
-    signals = linux_calls.signal_descriptor(_set_of(forwarded))
-    always = b"".join(_POLLFD.pack(one, select.POLLIN, 0) for one in (master, signals, os.pidfd_open(command)))
-    idle, typing = _POLLFD.pack(INPUT, select.POLLIN, 0), _POLLFD.pack(master, select.POLLOUT, 0)
-    values = {_SELF: os.getpid(), _COMMAND: command, _MASTER: master, _SIGNALS: signals}
     _forbid_core_dump()
-    scripts().relay.run({**values, _WHILE_IDLE: always + idle, _WHILE_TYPING: always + typing})
+    signals = linux_calls.signal_descriptor(struct.pack("Q", forwards_sigterm << signal.SIGTERM - 1))
+    poll, typed = select.poll(), b""
+    for descriptor in (signals, os.pidfd_open(command)):
+        poll.register(descriptor, select.POLLIN)
+    while True:
+        poll.register(INPUT, 0 if typed else select.POLLIN)
+        poll.register(master, select.POLLIN | (select.POLLOUT if typed else 0))
+        poll.poll()
+        if typed := typed or _read(INPUT):
+            with contextlib.suppress(BlockingIOError):
+                typed = typed[os.write(master, typed) :]
+        _show(master)
+        if _read(signals):
+            os.kill(command, signal.SIGTERM)
+        pid, status = os.waitpid(command, os.WNOHANG)
+        if pid:
+            for _ in range(MAX_LAST_READS):
+                if not _show(master):
+                    break
+            _end_with(status)
+
+
+def _read(descriptor: int) -> bytes:
+    try:
+        return os.read(descriptor, READ_BYTES)
+    except BlockingIOError:
+        return b""
+
+
+def _show(master: int) -> bool:
+    """Copy a piece of the terminal's output. Returns whether there was any."""
+    if shown := _read(master):
+        with contextlib.suppress(OSError):  # as for other tasks, a full disk only loses output
+            os.write(OUTPUT, shown)
+    return bool(shown)
 
 
 def _forbid_core_dump() -> None:
-    """A helper ends by the command's signal, but only the command should dump core."""
+    """A helper ends by the command's signal, but its dump would hold the launcher's memory, with others' secrets."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 
-def _set_of(signals: Iterable[int]) -> bytes:
-    return struct.pack("Q", sum(1 << number - 1 for number in signals))
-
-
-class Scripts(NamedTuple):
-    init: Script
-    waiter: Script
-    relay: Script
-
-
-@functools.cache
-def scripts() -> Scripts:
-    """Return the helpers' scripts. Call it once before any fork. Raises OSError."""
-    return Scripts(_init(), _waiter(), _relay())
-
-
-def _init() -> Script:
-    return Script(
-        "reap",
-        Step("wait4", -1, Address(_STATUS), into=_RESULT, negative="fail"),
-        Step(COMPUTE, _RESULT, _COMMAND, negative="reap", positive="reap"),
-        Step("write", _SOCKET, Address(_STATUS), _STATUS_BYTES, negative="fail"),
-        Step("rt_sigtimedwait", _set_of([signal.SIGTERM]), Address(_INFO), _ZEROS, SIGSET_BYTES, negative="exit"),
-        Step(COMPUTE, _SENDER, positive="exit"),  # 0 is a sender outside the namespace
-        "await the others",
-        Step("wait4", -1, positive="await the others"),
-        "exit",
-        Step("exit_group", 0),  # the kernel then kills all processes in this namespace
-        "fail",
-        Step("exit_group", FAILED),
-    )
-
-
-def _waiter() -> Script:
-    awaited = _set_of((*PASSED_ON, signal.SIGCHLD))
-    return Script(
-        "wait",
-        Step("rt_sigtimedwait", awaited, Address(_INFO), 0, SIGSET_BYTES, into=_SIGNAL, negative="wait"),
-        Step(COMPUTE, _SIGNAL, signal.SIGCHLD, zero="reap"),
-        Step(COMPUTE, _SIGNAL, signal.SIGTERM, negative="forward", positive="forward"),
-        Step(COMPUTE, _STOP_SIGNAL, zero="forward"),
-        Step("pidfd_send_signal", _COMMAND, _STOP_SIGNAL, negative="wait", zero="wait"),
-        "forward",
-        Step(COMPUTE, _SENDER, _LAUNCHER, zero="wait"),
-        Step("pidfd_send_signal", _COMMAND, _SIGNAL, negative="wait", zero="wait"),  # fails if it has just exited
-        "reap",
-        Step("wait4", _INIT, Address(_STATUS), os.WNOHANG, negative="fail", zero="wait"),
-        Step("read", _SOCKET, Address(_STATUS), _STATUS_BYTES),
-        *_end_with_status(),
-    )
-
-
-def _relay() -> Script:
-    return Script(
-        "idle",
-        Step("ppoll", Address(_WHILE_IDLE), _POLLED, negative="fail"),
-        Step("read", INPUT, Address(_TYPED), READ_BYTES, into=_LEFT, negative="show", zero="fail"),
-        Step(COMPUTE, Address(_TYPED), into=_TYPED_AT),
-        "type",
-        Step("write", _MASTER, _TYPED_AT, _LEFT, into=_RESULT, zero="typed", positive="typed"),
-        Step(COMPUTE, _RESULT, -errno.EAGAIN, negative="fail", zero="show", positive="fail"),
-        "typed",
-        Step(COMPUTE, _TYPED_AT, 0, _RESULT, into=_TYPED_AT),
-        Step(COMPUTE, _LEFT, _RESULT, into=_LEFT),
-        "show",
-        Step("read", _MASTER, Address(_SHOWN), READ_BYTES, into=_RESULT, zero="fail", positive="write"),
-        Step(COMPUTE, _RESULT, -errno.EAGAIN, negative="fail", zero="forward", positive="fail"),
-        "write",
-        Step("write", OUTPUT, Address(_SHOWN), _RESULT),  # as for other tasks, a full disk only loses output
-        "forward",
-        Step("read", _SIGNALS, Address(_INFO), _SIGINFO_BYTES, negative="reap"),
-        Step("kill", _COMMAND, Field(_INFO, 0, 0xFF)),
-        "reap",
-        Step("wait4", _COMMAND, Address(_STATUS), os.WNOHANG, negative="fail", positive="ended"),
-        Step(COMPUTE, _LEFT, negative="idle", zero="idle"),
-        Step("ppoll", Address(_WHILE_TYPING), _POLLED, negative="fail", positive="type"),
-        "ended",
-        Step(COMPUTE, MAX_LAST_READS, into=_LEFT),
-        "show the rest",
-        Step("read", _MASTER, Address(_SHOWN), READ_BYTES, into=_RESULT, negative="end", zero="end"),
-        Step("write", OUTPUT, Address(_SHOWN), _RESULT),
-        Step(COMPUTE, _LEFT, 1, into=_LEFT, positive="show the rest"),
-        "end",
-        *_end_with_status(),
-    )
-
-
-def _end_with_status() -> list[Step | str]:
-    """The steps that end the process with the exit code or the signal in _STATUS, and the label `fail`."""
-    return [
-        Step(COMPUTE, _EXIT_SIGNAL, into=_SIGNAL, positive="die"),
-        Step("exit_group", _EXIT_CODE),
-        "die",
-        Step("rt_sigaction", _SIGNAL, _ZEROS, 0, SIGSET_BYTES),
-        Step("kill", _SELF, _SIGNAL),
-        Step("rt_sigprocmask", signal.SIG_SETMASK, _ZEROS, 0, SIGSET_BYTES),
-        Step(COMPUTE, 128, 0, _SIGNAL, into=_RESULT),
-        Step("exit_group", _RESULT),
-        "fail",
-        Step("exit_group", FAILED),
-    ]
+def _end_with(status: int) -> NoReturn:
+    """End this process with the exit code or the signal of a wait status."""
+    if (code := os.waitstatus_to_exitcode(status)) >= 0:
+        os._exit(code)
+    with contextlib.suppress(OSError, ValueError):  # SIGKILL and the C library's own signals have no other action
+        signal.signal(-code, signal.SIG_DFL)
+    os.kill(os.getpid(), -code)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    os._exit(128 - code)

@@ -20,11 +20,11 @@ from __future__ import annotations
 import ctypes
 import errno
 import functools
+import mmap
 import os
+import platform
 import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
-
-from . import machine_code
 
 _CODE = bytes.fromhex(
     "53"  # push rbx
@@ -175,9 +175,23 @@ class _Strings:
         self.env = start + (last + 1) * _WORD_BYTES
 
 
+_PAGES: list[mmap.mmap] = []
+"""Keeps the page of `_CODE` mapped."""
+
+
 @functools.cache
 def _entry() -> Entry | None:
     """Load `_CODE` into executable memory; None if that is not possible."""
-    address = machine_code.load(_CODE)
-    prototype = ctypes.PYFUNCTYPE(ctypes.c_long, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_void_p, ctypes.c_void_p)
-    return None if address is None else prototype(address)
+    if platform.machine() != "x86_64" or ctypes.sizeof(ctypes.c_void_p) != 8:
+        return None
+    try:
+        _PAGES.append(mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS))
+    except OSError:
+        return None
+    address = ctypes.addressof(ctypes.c_char.from_buffer(_PAGES[-1]))
+    ctypes.memmove(address, _CODE, len(_CODE))
+    protect = ctypes.CDLL(None, use_errno=True).mprotect
+    protect.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
+    if protect(address, mmap.PAGESIZE, mmap.PROT_READ | mmap.PROT_EXEC):
+        return None  # for example, SELinux denies execmem
+    return ctypes.PYFUNCTYPE(ctypes.c_long, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_void_p, ctypes.c_void_p)(address)

@@ -1,10 +1,9 @@
-"""The processes beside a container, run by machine code and by Python. This process is their launcher."""
+"""The processes beside a container. This process is their launcher."""
 
 from __future__ import annotations
 
 import json
 import os
-import platform
 import signal
 import subprocess
 import sys
@@ -23,28 +22,20 @@ from tests.cluster.real_cluster import until
 
 CHILD = """
 import json, os, signal, sys, threading
-from mesos_actor.isolation.launcher import machine_code
-if sys.argv[1] == "python":
-    machine_code.load = lambda code: None
 from mesos_actor.isolation.confinement import entry
 signal.signal(signal.SIGINT, signal.SIG_DFL)
 threading.Thread().start()  # the C library now has signal handlers
 while len(os.listdir("/proc/self/task")) > 1:
     os.sched_yield()
-entry.enter(json.loads(sys.argv[2]))
-os.execv("/bin/sh", ["sh", "-c", sys.argv[3]])
+entry.enter(json.loads(sys.argv[1]))
+os.execv("/bin/sh", ["sh", "-c", sys.argv[2]])
 """
 TIMEOUT_S = 60
 Start = Callable[..., "subprocess.Popen[bytes]"]
 
 
-@pytest.fixture(params=["machine code", "python"])
-def engine(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
-
-
 @pytest.fixture
-def start(engine: str, tmp_path: Path) -> Iterator[Start]:
+def start(tmp_path: Path) -> Iterator[Start]:
     """Starts a script in a pid namespace, and waits until it has written `ready`."""
     if subprocess.call(["unshare", "-Urpf" if os.geteuid() else "-pf", "true"]):
         pytest.skip("this host does not allow namespaces")
@@ -55,7 +46,7 @@ def start(engine: str, tmp_path: Path) -> Iterator[Start]:
 
     def start(script: str, **fields: Any) -> subprocess.Popen[bytes]:
         with (tmp_path / "out").open("wb") as out:
-            command = [sys.executable, "-c", CHILD, engine, json.dumps(apart | fields), script]
+            command = [sys.executable, "-c", CHILD, json.dumps(apart | fields), script]
             started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out))
         until(lambda: b"ready" in (tmp_path / "out").read_bytes(), "the command runs")
         return started[-1]
@@ -66,22 +57,6 @@ def start(engine: str, tmp_path: Path) -> Iterator[Start]:
             kill_descendants(process.pid)
             process.kill()
         process.wait()
-
-
-def resident_kib(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0])
-
-
-@pytest.mark.skipif(platform.machine() != "x86_64", reason="the machine code is for x86-64")
-@pytest.mark.parametrize("engine", ["machine code"])
-def test_the_helpers_keep_none_of_the_launchers_memory(start: Start) -> None:
-    relay = start("kill -32 1; kill -33 1; echo ready; exec sleep 1000", terminal=True)
-    waiter, init, command = descendants_of(relay.pid)
-
-    until(lambda: max(map(resident_kib, (relay.pid, waiter, init))) <= 64, "their memory is freed")
-
-    os.kill(command, signal.SIGUSR2)
-    assert relay.wait(TIMEOUT_S) == -signal.SIGUSR2
 
 
 def test_a_terminal_passes_more_than_it_can_buffer_and_the_stop_signal(start: Start, tmp_path: Path) -> None:
@@ -109,15 +84,15 @@ def test_only_others_signals_are_forwarded_and_a_kill_waits_for_all_processes(st
     assert (waiter.wait(TIMEOUT_S), (tmp_path / "out").read_text()) == (3, "ready\nlast\n")
 
 
-def test_stops_and_the_c_librarys_signals_do_not_end_the_helpers(start: Start) -> None:
+def test_stops_do_not_end_the_helpers(start: Start) -> None:
     """A stop interrupts a wait as the freezer does."""
-    relay = start("ulimit -c 0; echo ready; exec sleep 1000", terminal=True)
+    relay = start("ulimit -c 0; kill -32 1; kill -33 1; echo ready; exec sleep 1000", terminal=True)
     *helpers, command = relay.pid, *descendants_of(relay.pid)
 
     def are_all(state: bytes) -> bool:
         return all((stat := stat_of(pid)) and stat.state == state for pid in helpers)
 
-    for number, state in ((signal.SIGSTOP, b"T"), (signal.SIGCONT, b"S"), (33, b"S"), (32, b"S")):
+    for number, state in ((signal.SIGSTOP, b"T"), (signal.SIGCONT, b"S")):
         until(lambda: are_all(b"T") or are_all(b"S"), "they wait")
         for pid in helpers:
             os.kill(pid, number)

@@ -82,7 +82,7 @@ class Recovery:
                 framework = HostedFramework(record.framework_id, record.info, record.former_roles)
                 self._workload.frameworks[record.framework_id] = framework
             elif isinstance(record, StreamRecord) and key not in ended:
-                self._reports.streams.restore(record).record_key = key  # older versions used a different key
+                self._reports.streams.restore(record)
         executors = [record for record in records.values() if isinstance(record, ExecutorRecord)]
         self._before_reboot = frozenset(one.container_id for one in executors if one.boot_id != self._settings.boot_id)
         for executor in executors:
@@ -117,7 +117,7 @@ class Recovery:
             return
         key = (record.framework_id, record.task.task_id)
         stream = self._reports.streams.streams.get(key)
-        launched_us = record.launched_us or ctx.now_us  # not in the records of queued tasks and older versions
+        launched_us = record.launched_us or ctx.now_us  # not in the records of queued tasks
         if stream is None:
             stream = self._reports.streams.open(record.framework_id, record.task.task_id, record.run_id, launched_us)
         elif not stream.history:

@@ -232,7 +232,7 @@ class StatusUpdates:
         self._workload.remove_run(framework, run)
         stream = run.stream
         is_outdated = stream.is_bulky
-        if stream.ended is None:  # the end had no recipient, or an older version wrote the record
+        if stream.ended is None:  # the end had no recipient
             stream.ended, is_outdated = run.report(whole=True), True
         self.streams.drop(stream)
         if is_outdated:

@@ -127,7 +127,7 @@ class Confinement(msgspec.Struct, frozen=True, kw_only=True):
     """A private /tmp of this size in memory; 0: none."""
     cwd: str = ""
     directories: tuple[str, ...] = ()
-    """Directories to create in the root. Set only when needed, because older launchers do not support it."""
+    """Directories to create in the root."""
     stop_signal: int = 0
     """A kill sends this signal to the command alone; 0: SIGTERM to all processes. Needs `pid`."""
     rlimits: dict[str, tuple[int, int]] = {}

@@ -80,7 +80,7 @@ class Targets:
         """Yield the command of the container whose main process is `pid`. Raises MesosActorError or OSError."""
         context = ExecContexts(self._work_dir).read(launch.container_id)
         if launch.command.container is not None and not context.confine:
-            raise CommandError("the task's container was made by a plug-in or an older agent")
+            raise CommandError("the task's container was made by a plug-in")
         # Above the command are a terminal's relay, and the waiter and init of a pid namespace.
         for _ in range(launch.command.terminal + 2 * ("pid" in context.confine.get("namespaces", ()))):
             if not (children := children_of(pid)):

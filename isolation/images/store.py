@@ -161,9 +161,7 @@ class ImageStore:
     def _read(self, path: Path, kind: type[T]) -> T | None:
         """Read a record. Returns None if it is missing or unreadable; it is then recreated."""
         try:
-            data = path.read_bytes()
-            # Records from earlier releases have no seal.
-            return msgspec.json.decode(data if data.startswith(b"{") else unseal(_MAGIC, _VERSION, data), type=kind)
+            return msgspec.json.decode(unseal(_MAGIC, _VERSION, path.read_bytes()), type=kind)
         except (OSError, Unusable, msgspec.MsgspecError, UnicodeDecodeError):
             return None
 

@@ -18,13 +18,12 @@ from pathlib import Path
 from typing import Any
 
 import msgpack
-from msgspec.structs import replace
 
 import mesos_actor
 
 from ...protocol.backoff import Backoff
 from ...protocol.ids import local
-from ...protocol.messages.containers import LaunchContainer, ReportCondition
+from ...protocol.messages.containers import ReportCondition
 from ...protocol.ports import Outlet
 from ...protocol.validation.rules import MAX_DURATION_MS
 from ...transport.descriptors import inherited
@@ -67,10 +66,6 @@ FORGET_DELAY_S = 0.01
 MAX_UNSENT_BYTES = 16 << 20
 """Standard input data is not queued while the send buffer is this large."""
 
-TOO_OLD_TO_HIDE = (
-    "the launcher is of release 0.1.0, so clients' tasks that run as the agent's user can read its keys, and with an "
-    "access table tasks can fail; drain this agent and restart it"
-)
 
 _BOOTSTRAP = """
 import ctypes, os, sys
@@ -133,7 +128,6 @@ class LauncherClient:
         self._waits_to_write = False
         #: The launcher's process id, 0 when there is none.
         self.pid = 0
-        self._can_hide = True
         self.damage = ""
         """Describes where the launcher's log lacks records; empty if it is intact."""
         #: Probes sent since the launcher's last message.
@@ -234,10 +228,6 @@ class LauncherClient:
             self._on_event({"k": "failed", "id": container_id, "reason": "host", "text": text})
 
     # -- requests from the containerizer ----------------------------------------------------------------------------
-
-    def adapted(self, launch: LaunchContainer) -> LaunchContainer:
-        """Return the launch without a privacy that it only prefers, if the launcher is too old for it."""
-        return replace(launch, private=False) if launch.prefers_private and not self._can_hide else launch
 
     def launch(self, container_id: str, fields: dict[str, Any]) -> None:
         """Ask for a launch. Raises ValueError when `fields` cannot be packed, or are too long for the launcher."""
@@ -401,9 +391,6 @@ class LauncherClient:
         elif kind == "welcome":
             self.pid = message["pid"]
             self._note_damage(message.get("damage", ""))
-            self._can_hide = bool(message.get("can_hide"))
-            if not self._can_hide:
-                self._outlet.log("keys_not_hidden", level="warning", text=TOO_OLD_TO_HIDE)
             self._retries_us.reset()
             self._started_us = 0
             self._starts_us.reset()

@@ -424,7 +424,7 @@ class Launcher:
         self._stopping = False  # a new agent cancels the shutdown
         self._greeting, self._greeted = True, False
         welcome = {"k": "welcome", "version": VERSION, "pid": os.getpid(), "damage": self._log.damage}
-        self._unsent += pack(welcome | {"can_hide": True})
+        self._unsent += pack(welcome)
 
     def _list(self) -> None:
         """Send the listing to a new agent, once the previous agent's queued launches have started. The agent reports an

@@ -7,7 +7,7 @@ To the launcher: `hello` version · `launch` id argv env cwd out err [user] [lim
 [team] · `input` id offset data end operation · `kill` id grace_ms · `forget` ids · `ping` · `shutdown` (once nothing
 runs).
 
-From the launcher: `welcome` version pid [damage] [can_hide] · `refused` text · `listed` containers [more] ·
+From the launcher: `welcome` version pid [damage] · `refused` text · `listed` containers [more] ·
 `started` id pid · `failed` id reason text · `exited` id code killed text · `taken` id operation size closed text ·
 `pong` · `bad` text.
 `code` is the exit status, a negative signal number, or nil if unknown. `damage` describes gaps in the launcher's log.

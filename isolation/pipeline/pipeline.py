@@ -137,7 +137,7 @@ class ProcessContainerizer:
     # -- launching --------------------------------------------------------------------------------------------------
 
     def _on_launch(self, message: LaunchContainer) -> None:
-        container_id, message = message.container_id, self._client.adapted(message)
+        container_id = message.container_id
         failed = self._ends.failed(container_id)
         known = self._containers.get(container_id)
         if failed is not None:

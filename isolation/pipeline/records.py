@@ -30,7 +30,6 @@ _DIGEST_CHARACTERS = 32
 _NEW = ".new"
 _MAGIC = b"mactcnt\n"
 _VERSION = 1
-_FIRST_OF_A_MAP = b"\x80"
 _REPAIR = "remove it when its container has ended, as each has after a restart of the host, and start this agent again"
 
 
@@ -82,9 +81,7 @@ class ContainerRecords(Generic[R]):
             return None
 
     def _decoded(self, data: bytes) -> R:
-        """Decode a record. Earlier releases wrote a msgpack map without a checksum, recognizable by its first byte."""
-        is_former = data[:1] >= _FIRST_OF_A_MAP
-        return self._decoder.decode(data if is_former else unseal(_MAGIC, _VERSION, data))
+        return self._decoder.decode(unseal(_MAGIC, _VERSION, data))
 
     def write(self, container_id: ContainerId, record: R) -> None:
         """Write the record atomically. Raises OSError."""

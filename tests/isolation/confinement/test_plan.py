@@ -69,7 +69,6 @@ def test_every_field_is_carried_out_by_somebody() -> None:
     plans = (EVERYTHING, joined, layered)
 
     of_preparation = {"terminal", "hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"}
-    of_preparation |= {"max_terminals", "own_sys", "own_copy"}
     assert {name for plan in plans for name in fields_of(plan, "x86_64")} | of_preparation == confinement.KNOWN
 
 

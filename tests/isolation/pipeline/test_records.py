@@ -90,9 +90,3 @@ def test_a_damaged_one_is_refused_and_named(records: ContainerRecords[Kept], tmp
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
         with pytest.raises(StorageError, match=f"{path}: is damaged: .*remove it when its container has ended"):
             list(records.read())
-
-
-def test_one_of_an_earlier_release_is_read(records: ContainerRecords[Kept], tmp_path: Path) -> None:
-    (tmp_path / "kept" / "0123").write_bytes(msgspec.msgpack.encode(Kept("a", 1)))
-
-    assert list(records.read()) == [Kept("a", 1)]

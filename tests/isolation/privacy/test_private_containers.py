@@ -19,7 +19,6 @@ import pytest
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.launcher.client import LauncherClient
 from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
@@ -136,20 +135,6 @@ def test_a_clients_task_is_private_without_a_table_if_the_host_can(
     bench.send(LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), prefers_private=True))
 
     assert bench.output(ContainerId("c")) == found
-
-
-def test_a_clients_task_runs_although_the_launcher_is_too_old_to_hide(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    receive = LauncherClient._on_message
-    monkeypatch.setattr(LauncherClient, "_on_message", lambda self, told: receive(self, told | {"can_hide": None}))
-    os.kill(first := bench.launcher_pid(), signal.SIGKILL)
-    bench.until(lambda: bench.inner.launcher_pid not in (0, first), "another launcher")
-    command = Command(("cat", f"{bench.keys}/key"))
-    bench.send(LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), prefers_private=True))
-
-    assert bench.output(ContainerId("c")) == "the key"
-    assert bench.output(start(bench, "of-a-team", command)) == ""
 
 
 def start(bench: Bench, name: str, command: Command) -> ContainerId:

@@ -80,9 +80,9 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case AdmitFramework():
             allowed = may_act_for(command.info.principal, principal)
             text = f"A framework of '{command.info.principal}' is not for '{principal}' to subscribe"
-        case CreateJob() if not command.framework_id:
+        case CreateJob():
             return ownership_error(state, command.admit, principal)
-        case UpdateFramework() | RemoveFramework() | CreateJob() | AppendToJob():
+        case UpdateFramework() | RemoveFramework() | AppendToJob():
             record = state.frameworks.get(command.framework_id)
             allowed = record is None or may_act_for(record.info.principal, principal)
             if record is not None and isinstance(command, RemoveFramework):

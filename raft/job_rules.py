@@ -14,9 +14,9 @@ ADMISSION_PERCENT = 75
 
 
 def existing_record(state: RegistryState, command: CreateJob) -> FrameworkRecord | None:
-    """Return the framework that the command refers to by id, operation or unique name; None if it needs a new one."""
+    """Return the framework that the command refers to by operation or unique name; None if it needs a new one."""
     info, kind = command.admit.info, command.job.kind
-    known = command.framework_id or state.by_operation.get(state.operation(info, command.admit.operation_id))
+    known = state.by_operation.get(state.operation(info, command.admit.operation_id))
     if known:
         return state.frameworks.get(known)
     if kind == "batch":

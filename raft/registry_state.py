@@ -330,8 +330,6 @@ def _append_events(state: RegistryState, _cluster: ClusterRecord, command: Appen
 
 def _create_job(state: RegistryState, cluster: ClusterRecord, command: CreateJob) -> Applied | NotApplied:
     record, info = job_rules.existing_record(state, command), command.admit.info
-    if command.framework_id and (record is None or record.removed):
-        return NotApplied("removed", f"Framework {command.framework_id} has ended; submit it as a new job")
     if record is not None:
         if record.info.principal != info.principal:
             return NotApplied("unauthorized", f"name: {info.name!r} belongs to another principal; choose another")

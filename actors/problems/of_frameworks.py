@@ -39,7 +39,6 @@ def of_framework(framework: FrameworkEntry, now_us: int, is_name_unique: bool) -
 
 def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
     info, job, framework_id = framework.info, framework.job, framework.framework_id
-    kind = info.labels.get("mesos-actor/kind", "")
     left = lasting(now_us, framework.deadline_us).removeprefix("for ")
     text = f"Nothing new is launched. In {left} it is removed, with its {counted(len(framework.tasks), 'task')}."
     remedy, line = "Start it again with the same framework id, or remove it.", command("teardown", framework_id)
@@ -48,8 +47,6 @@ def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
     elif job is not None:
         text = f"The leading master is starting it. {sentence(framework.scheduler_problem)}".strip()
         remedy, line = "Read the leading master's log.", command("why", framework_id)
-    elif kind and info.hostname:
-        remedy, line = f"Resume it on {info.hostname}.", command("submit", "--resume", framework_id)
     return Problem(
         kind="scheduler-away",
         severity="critical" if framework.scheduler_problem else "warning",

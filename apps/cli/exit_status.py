@@ -31,7 +31,7 @@ MEANINGS = {
     Exit.FAILED: "failed, or there is nothing of the name given; a line on standard error says which",
     Exit.WRONG_USE: "wrong use: an option, a value, a file or a setting that can never be right as it is",
     Exit.AWAY: "the cluster is away: nobody answered in time, or no master leads; the same may work later",
-    Exit.OUTPUT_LOST: "`run`: the task has finished, but a part of its output could not be brought here",
+    Exit.OUTPUT_LOST: "`run`, `wait`: the work has finished, but a part of its output could not be brought here",
     Exit.NOT_YET: "`wait --for`: the time is over, and the work still runs",
     Exit.OUT_OF_TIME: "`run`: the task went past its `--time-limit` and was ended",
     Exit.NO_STATUS: "`run`: the task could not start, or ended with 0 only because it was told to end",

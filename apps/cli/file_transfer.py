@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -103,11 +103,11 @@ async def copy_out(sandbox: SandboxClient, source: str, destination: str) -> Non
 async def _copy_entry(sandbox: SandboxClient, source: str, target: Path, mode: int) -> list[tuple[str, Path, int]]:
     """Copy a file, or create a directory and return these arguments for its entries. `mode` is 0 if unknown."""
     if stat.S_ISREG(mode):
-        await _copy_file(sandbox, source, target, mode)
+        await copy_files(sandbox, [source], target, mode)
         return []
     entries, is_directory = await sandbox.entries(source)
     if not is_directory:
-        await _copy_file(sandbox, source, target, entries[0].mode)
+        await copy_files(sandbox, [source], target, entries[0].mode)
         return []
     target.mkdir(exist_ok=True)
     below = []
@@ -124,23 +124,25 @@ async def _copy_entry(sandbox: SandboxClient, source: str, target: Path, mode: i
     return below
 
 
-async def _copy_file(sandbox: SandboxClient, path: str, target: Path, mode: int) -> None:
-    """Replace `target` only once the copy is complete."""
+async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path, mode: int) -> None:
+    """Copy files of a sandbox, one after the other, into `target`, which is replaced only once the copy is complete.
+    Raises MesosActorError, OSError."""
     if target.is_symlink() or (target.exists() and not target.is_file()):
         raise MesosActorError(f"{str(target)!r} is not a regular file; name another, or use `files cat`")
 
     def truncated() -> None:
-        raise MesosActorError(f"{path!r} was truncated during the copy; copy it again")
+        raise MesosActorError(f"{' or '.join(map(repr, paths))} was truncated during the copy; copy it again")
 
     partial = target.with_name(f".{new_id()}.part")
     try:
         with (
             os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode & 0o777), "wb") as file,
-            activity(f"copying {path}") as shown,
+            activity(f"copying {paths[0]}") as shown,
         ):
-            async for piece in _pieces(sandbox, path, 0, False, truncated):
-                file.write(piece)
-                shown.text = f"copying {path}: {size(file.tell())}"
+            for path in paths:
+                async for piece in _pieces(sandbox, path, 0, False, truncated):
+                    file.write(piece)
+                    shown.text = f"copying {path}: {size(file.tell())}"
         partial.replace(target)
     finally:
         partial.unlink(missing_ok=True)

@@ -251,9 +251,7 @@ def _wait_until_updated(cluster: Connection, name: str) -> None:
         while True:
             framework = _the_service(cluster, name)
             row = _instruct(cluster, framework, {"do": "show"})
-            update = row.get("update")
-            if update is None:
-                fail(f"{name}: its scheduler is of an earlier release and does not tell how an update goes")
+            update = row["update"]
             if update["healthy"] == row["instances"] and not update["behind"]:
                 return
             current = max(0, min(update["healthy"], row["instances"] - update["behind"]))
@@ -315,9 +313,8 @@ def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> di
     """Send an instruction to a service and return its resulting state."""
     if framework["state"] != "active" and "job" not in framework:
         fail(
-            f"the scheduler of service {framework['name']} is {framework['state']}; on the host where it was applied, "
-            f"start it again with: mesos-actor submit --resume {framework['framework_id']}; or end the service with: "
-            f"mesos-actor teardown {framework['framework_id']}"
+            f"the scheduler of service {framework['name']} is {framework['state']}, and is not run by the cluster; "
+            f"start its program again, or end the service with: mesos-actor teardown {framework['framework_id']}"
         )
     from .submission.jobs import instruct
 

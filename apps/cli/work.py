@@ -6,7 +6,7 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -36,6 +36,9 @@ from .submission.one_command import (
     with_task_options,
 )
 from .views.tables import progress_of
+
+FETCH_S = 10.0
+"""How often `wait` fetches the output files of a batch that still runs."""
 
 
 def register(app: typer.Typer) -> None:
@@ -114,16 +117,12 @@ def submit(
             "memory, with --uri part.sh a mended file.",
         ),
     ] = "",
-    resume: Annotated[
-        str, typer.Option(metavar="ID", help="Continue a batch or service whose local scheduler has stopped.")
-    ] = "",
-    local: Annotated[bool, typer.Option("--local", help="Run the scheduler on this host, not in the cluster.")] = False,
     given: Given,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a batch and return; prints its id. The cluster runs the batch's scheduler.
 
-    A batch that saves output to this host (--stdout, --stderr) has a local scheduler, and depends on this host.
+    Tasks write the files of --stdout and --stderr where their host shares the directory; `wait` fetches the others.
 
     \b
     Examples:
@@ -144,49 +143,43 @@ def submit(
         command = ["python3", "reduce.py"]
         after = ["map"]
     """
+    from ...features.jobs.hosting.submission import Submission
     from ...features.jobs.specs.jobs import batch_spec
-    from .submission import batches, spec_files
+    from .submission import spec_files
+    from .submission.again import AGAIN_LABEL, rest_of
     from .submission.local_files import with_local_files
+    from .submission.output_files import submit_batch
 
     by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
-    if bool(resume) + bool(again) + (by_options or len(words or []) == 1) != 1:
-        raise typer.BadParameter("give one FILE, or a command after --, or --again ID, or --resume ID")
+    if bool(again) + (by_options or len(words or []) == 1) != 1:
+        raise typer.BadParameter("give one FILE, or a command after --, or --again ID")
     raw = b""
     if words == [FROM_INPUT] and not by_options:
         raw = spec_files.read_file(Path(FROM_INPUT))
         if not is_spec(raw):
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
-    if resume:
-        refuse_task_options(ctx, given)
-        if after:
-            raise typer.BadParameter("--after: a batch that is taken up again waits as before; leave it out")
-        print(batches.resume(cluster, resume, local))
-        return
-
-    def start(data: Any, predecessor: str = "") -> str:
-        if after and isinstance(data, dict):
-            data = {**data, "after": after if again else [*data.get("after", []), *after]}
-        try:
-            spec = batch_spec(data)
-            spec.check_names()
-        except InvalidInput as error:
-            raise (told_of_one(error, data, "submit") if by_options else error) from None
-        for other, _ in spec.others():
-            if not cluster.query("frameworks", {"framework_id": other}):
-                raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
-        return batches.start(cluster, data, local or spec.saves_output, predecessor)
-
+    predecessor = ""
     if again:
-        from .submission.again import run_again
-
-        changes = with_local_files(changed_fields(ctx, given))
-        print(run_again(cluster, again, start, changes))
+        data, predecessor = rest_of(cluster, again, with_local_files(changed_fields(ctx, given)))
     elif by_options:
-        print(start(with_local_files(given(words or []))))
+        data = with_local_files(given(words or []))
     else:
         refuse_task_options(ctx, given)
         file = Path((words or [""])[0])
-        print(start(spec_files.parse_spec(file, raw or spec_files.read_file(file))))
+        data = spec_files.parse_spec(file, raw or spec_files.read_file(file))
+    if after and isinstance(data, dict):
+        data = {**data, "after": after if again else [*data.get("after", []), *after]}
+    try:
+        spec = batch_spec(data)
+        spec.check_names()
+    except InvalidInput as error:
+        raise (told_of_one(error, data, "submit") if by_options else error) from None
+    for other, _ in spec.others():
+        if not cluster.query("frameworks", {"framework_id": other}):
+            raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
+    submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
+    # The cluster creates only one job for an operation id, so a batch gets only one successor.
+    print(submit_batch(cluster, spec, submission, again and f"again-{predecessor}"))
 
 
 def wait(
@@ -194,17 +187,24 @@ def wait(
     for_s: Annotated[
         float, typer.Option("--for", metavar="SECONDS", help="At most so long; 0: for ever.", parser=seconds(0))
     ] = 0.0,
+    output_dir: Annotated[
+        Path | None,
+        typer.Option(metavar="DIR", help="Fetch output files into this directory, as on a host that did not submit."),
+    ] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Wait until these batches have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
     when --for is over before.
 
-    If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
+    It fetches the files of --stdout and --stderr that tasks could not write themselves, and exits with 74 if some are
+    lost. If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
     """
     from .submission.away import PATIENCE_S, away_s, away_text
+    from .submission.jobs import OUTPUT_LABEL
 
     deadline = time.monotonic() + for_s if for_s else None
     waiting, failed = list(ids), False
+    is_whole, fetched_s = True, dict.fromkeys(ids, time.monotonic())
     missed: set[str] = set()
     pause_s = 0.05
     with activity("waiting") as shown:
@@ -218,7 +218,15 @@ def wait(
                     progress = progress_of(rows[0])
                     shown.text = f"{rows[0]['name']}{more}: {progress or 'waiting'}"
                     shown.fraction = getattr(progress, "fraction", None)
-                if rows[0]["state"] == "removed":
+                has_ended = rows[0]["state"] == "removed"
+                if OUTPUT_LABEL in rows[0]["labels"] and (
+                    has_ended or time.monotonic() - fetched_s[framework_id] > FETCH_S
+                ):
+                    from .submission.output_files import fetch
+
+                    is_whole &= cluster.call(partial(fetch, batch=rows[0], output_dir=output_dir))
+                    fetched_s[framework_id] = time.monotonic()
+                if has_ended:
                     waiting.remove(framework_id)
                     outcome = rows[0].get("outcome") or "ended without saying how"
                     failed = failed or outcome != "finished"
@@ -233,7 +241,7 @@ def wait(
             if waiting:
                 time.sleep(pause_s)
                 pause_s = min(1.0, pause_s * 1.5)
-    raise SystemExit(Exit.FAILED if failed else Exit.DONE)
+    raise SystemExit(Exit.FAILED if failed else Exit.DONE if is_whole else Exit.OUTPUT_LOST)
 
 
 def kill(

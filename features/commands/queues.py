@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import islice, product
 
 from msgspec.structs import replace
 
@@ -25,8 +26,8 @@ from .runs import JobRun
 Rules = tuple[tuple[Constraint, ...], str, str]
 """Constraints, strategy, and the id of a gang's first job. Relations such as `hostname:UNIQUE` hold among the jobs with
 equal rules."""
-Kind = tuple[Resources, int, Rules]
-"""Resources, number of ports and rules."""
+Kind = tuple[Resources, int, tuple[int, ...], Rules]
+"""Resources, number of ports, fixed ports and rules."""
 
 
 class Queues:
@@ -48,8 +49,8 @@ class Queues:
 
     def admit(self, run: JobRun) -> None:
         """Queue a new job."""
-        rules = (run.spec.parsed_constraints("job"), run.spec.placement, run.gang[0].job_id if run.gang else "")
-        self._kinds[run.number] = (run.spec.resources("job"), run.spec.ports, rules)
+        rules = (run.group.constraints, run.spec.placement, run.gang[0].job_id if run.gang else "")
+        self._kinds[run.number] = (run.group.resources, run.spec.ports, run.spec.fixed_ports(), rules)
         self._jobs_by_rules[rules] += 1
         if rules not in self._placements:
             self._placements[rules] = Placement(*rules[:2])
@@ -58,7 +59,7 @@ class Queues:
 
     def requeue(self, run: JobRun) -> None:
         """Put a job whose attempt has ended at the front of its queue."""
-        self._placements[self._kinds[run.number][2]].remove(run.job_id)
+        self._placements[self._kinds[run.number][-1]].remove(run.job_id)
         self._group(run).ready.appendleft(run.number)
         self._waiting[run.number] = run
 
@@ -66,7 +67,7 @@ class Queues:
         """Remove a job, waiting or not."""
         if run in self:
             self._dequeue(run)
-        rules = self._kinds.pop(run.number)[2]
+        rules = self._kinds.pop(run.number)[-1]
         self._placements[rules].remove(run.job_id)
         self._jobs_by_rules[rules] -= 1
         if not self._jobs_by_rules[rules]:
@@ -75,9 +76,9 @@ class Queues:
     def _group(self, run: JobRun) -> Group:
         kind = self._kinds[run.number]
         if kind not in self._groups:
-            spec = TaskSpec(name="job", ports=run.spec.ports, placement=run.spec.placement, gang=bool(run.gang))
-            group = self._groups[kind] = Group(spec)
-            group.resources, group.constraints, group.placement = kind[0], kind[2][0], self._placements[kind[2]]
+            spec = TaskSpec(name="job", ports=run.spec.ports, container=run.spec.container, gang=bool(run.gang))
+            group = self._groups[kind] = Group(replace(spec, placement=run.spec.placement))
+            group.resources, group.constraints, group.placement = kind[0], kind[-1][0], self._placements[kind[-1]]
         return self._groups[kind]
 
     def _dequeue(self, run: JobRun) -> None:
@@ -98,18 +99,21 @@ class Queues:
         """Whether the next `assign` is for a gang."""
         return any(run.gang for run, _ in self.fronts())
 
-    def assign(self, offers: Sequence[Offer]) -> Iterator[tuple[int, JobRun, Resources]]:
-        """Remove the jobs that fit from their queues. Yields the index of the offer, the job and its resources."""
+    def assign(self, offers: Sequence[Offer]) -> Iterator[tuple[int, JobRun, Resources, bool]]:
+        """Remove the jobs that fit from their queues. Yields the index of the offer, the job, its resources, and
+        whether its task waits on the agent behind the one before, as short instances of one group do."""
         free = [offer.resources for offer in offers]
         for first, group in self.fronts():
             counts = group.distribute_gang(offers) if first.gang else group.distribute(offers, free)
             for at, count in enumerate(counts):
                 bundles, free[at] = group.fill(free[at], count)
-                for bundle in bundles:
+                sizer = first.group.queues if first.index is not None else None
+                behind = sizer.size(offers[at], len(bundles), len(group.ready)) if sizer else 0
+                for bundle, place in islice(product(bundles, range(1 + behind)), len(group.ready)):
                     run = self._waiting[group.ready[0]]
                     self._dequeue(run)
                     group.placement.add(run.job_id, site_of(offers[at]))
-                    yield at, run, bundle
+                    yield at, run, bundle, place > 0
 
     def refusal(self, offer: Offer) -> str:
         """Why a waiting job cannot use the offer; empty if it is only too small."""

@@ -8,15 +8,18 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
 from ...actors.framework import Framework
 from ...protocol.backoff import Backoff
 from ...protocol.messages.containers import FileData
-from ..jobs.batch.follow import CHUNK_BYTES, GIVE_UP_S, WAIT_LEAST_S, WAIT_MOST_S
 from .results import JobState
-from .runs import Attempt, JobRun
+from .runs import Attempt, Chunk, JobRun
 
+CHUNK_BYTES = 256 << 10
+WAIT_LEAST_S, WAIT_MOST_S = 0.05, 1.0
+"""Bounds of the polling interval for a file that does not grow."""
+GIVE_UP_S = 5.0
+"""An unanswered request to an agent is repeated after this time."""
 MAX_IN_FLIGHT = 128
 """Limit on unanswered requests to agents; further reads wait for their turn."""
 PATIENCE_S = 15.0
@@ -28,15 +31,6 @@ BAD_PATH = "path: "
 STREAMS = ("stdout", "stderr")
 
 
-class Chunk(NamedTuple):
-    """The answer to a read. Without `data` and `error` it is the end of the file."""
-
-    data: bytes = b""
-    error: str = ""
-    skipped_bytes: int = 0
-    """Bytes before `data` that rotation has deleted."""
-
-
 @dataclass(slots=True, eq=False)
 class Cursor:
     """A position in a job's file. It begins in the latest attempt; with `follow` it continues in later ones."""
@@ -46,6 +40,8 @@ class Cursor:
     follow: bool
     offset_bytes: int = 0
     """Negative: counted from the end."""
+    is_live: bool = True
+    """False: an attempt is read only after its end."""
     attempt: Attempt | None = None
     unreadable: Attempt | None = None
     """The attempt of the last error. A further read continues after it."""
@@ -59,6 +55,7 @@ class _Read:
     is_final: bool = False
     """Whether the attempt had ended when the request was sent. Only then does an empty answer mean the end."""
     failing_since_s: float | None = None
+    was_truncated: bool = False
 
 
 class Reads:
@@ -107,7 +104,7 @@ class Reads:
             read = self._queued.popleft()
             cursor = read.cursor
             attempt = cursor.attempt = cursor.attempt or cursor.run.attempt
-            if attempt is not None and attempt.started and attempt is not cursor.unreadable:
+            if attempt and attempt.started and attempt is not cursor.unreadable and (cursor.is_live or attempt.end):
                 self._requests += 1
                 read.is_final = attempt.end is not None
                 self._in_flight[str(self._requests)] = read
@@ -149,9 +146,9 @@ class Reads:
             skipped_bytes = max(0, file.offset_bytes - cursor.offset_bytes) if cursor.offset_bytes >= 0 else 0
             cursor.offset_bytes = file.offset_bytes + len(file.data)
             cursor.waits_s.reset()
-            read.reply(Chunk(file.data, skipped_bytes=skipped_bytes))
+            read.reply(Chunk(file.data, skipped_bytes=skipped_bytes, was_truncated=read.was_truncated))
         elif file.offset_bytes > file.size_bytes:  # truncated, as by `> /dev/stderr`
-            cursor.offset_bytes = 0
+            cursor.offset_bytes, read.was_truncated = 0, True
             self._queued.append(read)
         elif read.is_final or not cursor.follow:
             self._at_end(read)

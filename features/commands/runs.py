@@ -3,17 +3,38 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
 
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.follow import may_have_written
+from ..jobs.batch.order import Group
 from ..jobs.batch.state import is_lost
 from ..jobs.specs.jobs import TaskSpec
 from .results import JobLocation, JobResult, JobState
+
+_NEVER_RAN = frozenset(
+    {
+        Reason.CONTAINER_LAUNCH_FAILED,
+        Reason.FETCH_FAILED,
+        Reason.NO_FREE_PROCESSORS,
+        Reason.STORAGE_FULL,
+        Reason.TASK_KILLED_DURING_LAUNCH,
+    }
+)
+
+
+class Chunk(NamedTuple):
+    """The answer to a read. Without `data` and `error` it is the end of the file."""
+
+    data: bytes = b""
+    error: str = ""
+    skipped_bytes: int = 0
+    """Bytes before `data` that rotation has deleted."""
+    was_truncated: bool = False
+    """The command has truncated the file, so `data` is its new beginning."""
 
 
 class JobListener(Protocol):
@@ -22,11 +43,8 @@ class JobListener(Protocol):
     def on_state(self, state: JobState, location: JobLocation | None) -> None:
         """The job is PENDING, STARTING or RUNNING. `location` is its latest attempt's."""
 
-    def on_output(self, stream: str, data: bytes) -> None:
-        """New bytes of `stdout` or `stderr`; only with `JobRun.streams_output`."""
-
-    def on_output_lost(self, stream: str, why: str) -> None:
-        """A part of that output cannot be read."""
+    def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        """New bytes of one of `JobRun.streams`, or the error that a part of them cannot be read."""
 
     def on_done(self, result: JobResult) -> None:
         """The job has ended. Called once, and last."""
@@ -52,10 +70,17 @@ class JobRun:
     """One job. After its submission only the scheduler reads and changes it."""
 
     job_id: str
-    spec: TaskSpec
-    """Valid, and with one instance. Its `retries` is how often the command may run again."""
+    group: Group
+    """Builds its tasks. The spec is valid, and its `retries` is how often the command may run again."""
     listener: JobListener
-    streams_output: bool = False
+    streams: tuple[str, ...] = ()
+    """The files whose content the listener gets."""
+    is_live: bool = True
+    """Whether those are read while the command runs, or only after each attempt."""
+    index: int | None = None
+    """Its index, if it is one instance of its group."""
+    name: str = ""
+    """The name of its tasks; empty: that of the spec."""
     gang: tuple[JobRun, ...] = field(default=(), repr=False)
     """All jobs of its gang, itself included, with equal resources and rules; empty for a single job."""
     number: int = 0
@@ -74,10 +99,19 @@ class JobRun:
     """Set when no further attempt follows. The listener gets it once `open_streams` is empty."""
     open_streams: list[str] = field(default_factory=list)
 
+    @property
+    def spec(self) -> TaskSpec:
+        return self.group.spec
+
+
+def may_have_written(state: str, reason: str) -> bool:
+    """Whether a task that is in this state for this reason has run and ended, so that it may have output."""
+    return state in (TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED) and reason not in _NEVER_RAN
+
 
 def has_started(status: Status) -> bool:
     """Whether `status` shows that the command was started. A short command may end without a RUNNING update."""
-    return status.state is TaskState.RUNNING or may_have_written(status)
+    return status.state is TaskState.RUNNING or may_have_written(status.state, status.reason)
 
 
 def is_unknown_to_agent(attempt: Attempt, status: Status) -> bool:

@@ -23,13 +23,13 @@ from ...protocol.messages.scheduler import OperationResult
 from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
+from ..jobs.batch.order import Group
 from ..jobs.batch.state import MAX_LOSSES, is_lost
-from ..jobs.specs.durations import duration_ms
 from . import reads, runs
 from .queues import Queues
-from .reads import STREAMS, Chunk, Cursor, Reads
+from .reads import Cursor, Reads
 from .results import JobLocation, JobResult, JobState
-from .runs import Attempt, JobRun
+from .runs import Attempt, Chunk, JobRun
 from .waits import WAITS, Waits
 
 HOST_IP = "MESOS_ACTOR_HOST_IP"
@@ -122,17 +122,16 @@ class CommandScheduler(Framework):
                 self._close(value.kill)
             case Detach():
                 self._detach()
-        self._stop_if_idle()
+        self._after_event()
 
     def _submit(self, run: JobRun) -> None:
         run.number = self._requests = self._requests + 1
         self.jobs[run.number] = run
         self._queues.admit(run)
         self._ask_for_offers()
-        if run.streams_output:
-            run.open_streams += STREAMS
-            for stream in STREAMS:
-                self._stream(Cursor(run, stream, follow=True))
+        run.open_streams += run.streams
+        for stream in run.streams:
+            self._stream(Cursor(run, stream, follow=True, is_live=run.is_live))
 
     def _kill(self, run: JobRun, grace_s: float | None) -> None:
         if run.result is not None:
@@ -164,7 +163,7 @@ class CommandScheduler(Framework):
     def _close(self, kill: bool) -> None:
         self._closing = True
         if kill:
-            grace_ms = max((duration_ms(run.spec.kill_grace, "job") for run in self._launched.values()), default=0)
+            grace_ms = max((run.group.grace_ms for run in self._launched.values()), default=0)
             self.set_timer(_CLOSE, grace_ms / 1000 + CLOSE_WAIT_S)
             for run in list(self.jobs.values()):
                 if not run.killed:
@@ -177,7 +176,8 @@ class CommandScheduler(Framework):
         self.abandon("Commands was detached while the job ran")
         self.stop(failover=bool(self._launched))
 
-    def _stop_if_idle(self) -> None:
+    def _after_event(self) -> None:
+        """Stop if the last job of a closing scheduler has ended."""
         if self._closing and not self.jobs:
             self.abandon("Commands is closed")
             self.stop()
@@ -226,8 +226,8 @@ class CommandScheduler(Framework):
         tasks: list[list[Task]] = [[] for _ in offers]
         room_bytes = [MAX_TASKS_BYTES for _ in offers]
         left_over: list[JobRun] = []
-        for at, run, resources in self._queues.assign(offers):
-            task, location = _task_of(run, offers[at], resources, self.framework_id)
+        for at, run, resources, queued in self._queues.assign(offers):
+            task, location = _task_of(run, offers[at], resources, queued, self.framework_id)
             room_bytes[at] -= task_bytes(task)
             if room_bytes[at] < 0 or len(tasks[at]) >= MAX_TASKS_PER_ACCEPT:
                 left_over.append(run)
@@ -238,6 +238,9 @@ class CommandScheduler(Framework):
             self._queues.requeue(run)
         for offer, some in zip(offers, tasks, strict=True):
             if some:
+                first = self._launched[some[0].task_id]
+                if first.index is not None and (sizer := first.group.queues):
+                    sizer.launched(some, self.now_s)
                 self.accept(offer, some, refuse_s=0 if left_over else DEFAULT_REFUSE_S)
             else:
                 self.decline(offer, why=self._queues.refusal(offer))
@@ -246,8 +249,8 @@ class CommandScheduler(Framework):
 
     def _launch_gang(self, offers: Sequence[Offer]) -> None:
         tasks: dict[int, list[Task]] = {}
-        for at, run, resources in self._queues.assign(offers):
-            task, location = _task_of(run, offers[at], resources, self.framework_id)
+        for at, run, resources, queued in self._queues.assign(offers):
+            task, location = _task_of(run, offers[at], resources, queued, self.framework_id)
             tasks.setdefault(at, []).append(task)
             self._launch(run, location)
         if tasks:
@@ -276,6 +279,10 @@ class CommandScheduler(Framework):
                 self.kill(status.task_id, status.agent_id)
             return
         attempt = run.attempt
+        if sizer := run.group.queues:
+            if status.state is TaskState.DROPPED and status.task_id in sizer.queued:
+                run.drops -= 1  # it only stood behind another task
+            sizer.note(status, self.now_s)
         if status.container_id:
             if attempt.status is None and run.killed and must_be_killed(status.state):
                 self.kill(status.task_id, status.agent_id, run.grace_s)  # the first kill may have overtaken the launch
@@ -291,7 +298,7 @@ class CommandScheduler(Framework):
             self.set_timer(_UNKNOWN + status.task_id, OVERTAKEN_S)
         elif is_terminal(status.state) or is_lost(status):
             self._ended(status)
-        self._stop_if_idle()
+        self._after_event()
 
     def _ask_again(self, task_id: TaskId) -> None:
         if (run := self._launched.get(task_id)) is not None and run.attempt is not None:
@@ -314,7 +321,7 @@ class CommandScheduler(Framework):
             result = JobResult(JobState.KILLED, "Killed before it started") if run.killed else result
         else:
             run.attempts, run.drops = run.attempts + 1, 0
-            again = runs.may_retry(run, status)
+            again = self._may_retry(run, status)
         if again:
             self._queues.requeue(run)
             run.listener.on_state(JobState.PENDING, attempt.location)
@@ -323,6 +330,10 @@ class CommandScheduler(Framework):
         else:
             self._conclude(run, result)
         self._keep_gang_whole(run)
+
+    def _may_retry(self, run: JobRun, status: Status) -> bool:
+        """Whether the job runs again after an attempt in which its command may have run."""
+        return runs.may_retry(run, status)
 
     def _keep_gang_whole(self, run: JobRun) -> None:
         """Once a job of the gang has ended, none may start. Unless it has finished, the running ones are killed."""
@@ -347,7 +358,8 @@ class CommandScheduler(Framework):
     def _report(self, run: JobRun) -> None:
         """Tell the listener of the end, once the job's output has arrived."""
         if run.result is not None and not run.open_streams and self.jobs.pop(run.number, None) is not None:
-            run.spec = replace(run.spec, files=())  # the caller may keep the job for long
+            if run.index is None and run.spec.files:  # the caller may keep the job for long
+                run.group = Group(replace(run.spec, files=()))
             run.listener.on_done(run.result)
 
     # -- output -----------------------------------------------------------------------------------------------------
@@ -357,10 +369,8 @@ class CommandScheduler(Framework):
 
     def _on_chunk(self, cursor: Cursor, chunk: Chunk) -> None:
         run = cursor.run
-        if run.attempt is not None and (chunk.error or chunk.skipped_bytes):
-            run.listener.on_output_lost(cursor.path, chunk.error or f"rotation deleted {chunk.skipped_bytes} bytes")
-        if chunk.data:
-            run.listener.on_output(cursor.path, chunk.data)
+        if (attempt := cursor.attempt or run.attempt) is not None and (chunk.data or chunk.error):
+            run.listener.on_output(attempt, cursor.path, chunk)
         if chunk.data or (chunk.error and not self._reads.closed):
             self._stream(cursor)
         else:
@@ -369,7 +379,7 @@ class CommandScheduler(Framework):
 
     def on_file(self, file: FileData) -> None:
         self._reads.on_file(file)
-        self._stop_if_idle()
+        self._after_event()
 
     def on_rows(self, result: QueryResult) -> None:
         if not result.next:  # else a suitable agent may be on a later page
@@ -389,23 +399,16 @@ class CommandScheduler(Framework):
             self._ask_again(TaskId(name.removeprefix(_UNKNOWN)))
         else:
             self._reads.on_timer(name.removeprefix(reads.TIMER))
-        self._stop_if_idle()
+        self._after_event()
 
 
-def _task_of(run: JobRun, offer: Offer, resources: Resources, framework_id: FrameworkId) -> tuple[Task, JobLocation]:
+def _task_of(
+    run: JobRun, offer: Offer, resources: Resources, queued: bool, framework_id: FrameworkId
+) -> tuple[Task, JobLocation]:
     """The task of a job's next launch, and where it will run."""
-    spec = run.spec
-    command, ports = spec.port_command(spec.to_command(), resources)
-    ip = host_of(offer.agent_address)
-    if ports:
-        command = replace(command, env={**command.env, HOST_IP: ip})
-    task = Task(
-        task_id=TaskId(f"{run.job_id}.{run.launches}" if run.launches else run.job_id),
-        name=spec.name,
-        resources=resources,
-        command=command,
-        kill_grace_ms=duration_ms(spec.kill_grace, "job"),
-        max_completion_ms=duration_ms(spec.time_limit, "job"),
-        limits=spec.task_limits("job"),
-    )
-    return task, JobLocation(offer.hostname, ip, ports, offer.agent_id, task.task_id, framework_id)
+    task_id = TaskId(f"{run.job_id}.{run.launches}" if run.launches else run.job_id)
+    task = run.group.task(task_id, run.name or run.spec.name, resources, run.index, queued)
+    ip, ports = host_of(offer.agent_address), run.spec.held_ports(resources)
+    if ports and task.command is not None:
+        task.command.env[HOST_IP] = ip
+    return task, JobLocation(offer.hostname, ip, ports, offer.agent_id, task_id, framework_id)

@@ -43,7 +43,8 @@ class Program:
 
     `limits` maps lower-case resource.RLIMIT_* names, without the prefix, to (soft, hard). The child first joins
     `cgroup` (the path of a cgroup.procs), then passes `confine` to confinement.entry.enter; both are optional. If
-    `input` is set, standard input is the descriptor `stdin`; otherwise it is empty.
+    `input` is set, standard input is the descriptor `stdin`; otherwise it is empty. For `output_files`,
+    see output_files.py.
     """
 
     __slots__ = (
@@ -58,6 +59,7 @@ class Program:
         "is_of_a_team",
         "limits",
         "out",
+        "output_files",
         "stdin",
         "user",
     )
@@ -86,6 +88,7 @@ class Program:
             raise ValueError(f"confine: expected a map, got {self.confine!r}")
         self.input = bool(fields.get("input"))
         self.is_of_a_team = str(fields.get("team", "")).startswith("@")
+        self.output_files: list[dict[str, Any]] = fields.get("output_files") or []
         self.stdin = -1
 
     @property
@@ -142,7 +145,12 @@ def spawn(program: Program) -> tuple[int, int]:
     except (OSError, ValueError) as error:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {_words(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
-    if program.confine or not _is_own_user(program.user) or (program.limits and not program.cgroup):
+    if (
+        program.confine
+        or program.output_files
+        or not _is_own_user(program.user)
+        or (program.limits and not program.cgroup)
+    ):
         return _fork(program, path)
     if not program.chdir:
         return _start(program, path)
@@ -292,6 +300,8 @@ def _fork(program: Program, path: str) -> tuple[int, int]:
     close-on-exec pipe."""
     if program.confine:
         _confinement()  # import before the fork, or every child would import it again
+    if program.output_files:
+        importlib.import_module(".output_files", __package__)  # a confined child cannot import
     identity = None if _is_own_user(program.user) else _user(program.user)
     if identity is not None and os.geteuid() != 0:
         raise SpawnError("spawn", f"user: only an agent run by root can start a command as {program.user!r}")
@@ -402,6 +412,10 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
         if program.chdir:
             _change_directory(program.chdir)
         file = resolve(program.argv[0], path)
+        if program.output_files:
+            from .output_files import redirect
+
+            redirect(program.output_files)
         try:
             execute(file, program.argv, program.env)
         except OSError as error:

@@ -186,6 +186,8 @@ class Preparation:
             fields["team"] = launch.team
         if launch.command.input:
             fields["input"] = True
+        if launch.command.output_files and not launch.command.terminal:
+            fields["output_files"] = msgspec.to_builtins(launch.command.output_files)
         if launch.command.cwd and "confine" not in added.fields:
             fields["chdir"] = directory_of(launch.command, sandbox.path)
         fields |= added.fields

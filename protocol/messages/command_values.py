@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from .base import Value
-from .bounds import Few, Id, Many, Strings, Variables
+from .bounds import Few, Id, Many, Strings, Text, Variables
 from .container_values import ContainerSpec, SecretUse, VolumeMount
 
 
@@ -63,6 +65,21 @@ class OutputLimit(Value, frozen=True):
     """The number of files kept, including the current one. The oldest is deleted first."""
 
 
+class OutputFile(Value, frozen=True):
+    """A file outside the sandbox for a command's output. The command's own process creates it before the exec, but only
+    if it sees `marker`. Otherwise, and in Docker Engine, the output stays in the sandbox."""
+
+    streams: Few[Literal["stdout", "stderr"]]
+    directory: Text
+    """An absolute path."""
+    name: Text
+    """The file's path below `directory`. Missing folders are created, and an earlier file is replaced."""
+    marker: Id[str]
+    """The name of a subdirectory of `directory`, which proves that this is the directory that the submitter means."""
+    receipt: Text
+    """The name of an empty file that is created in the marker if the output is redirected."""
+
+
 class Command(Value, frozen=True):
     """What to execute: an argument vector, or one string for `/bin/sh -c` when `shell` was asked for."""
 
@@ -93,6 +110,8 @@ class Command(Value, frozen=True):
     secrets: Few[Id[str]] = ()
     """Names of secrets of the task's role. Each is a file in the directory that MESOS_ACTOR_SECRETS names."""
     secret_uses: Few[SecretUse] = ()
+    output_files: Few[OutputFile] = ()
+    """Has no effect with `terminal`."""
 
     @property
     def image(self) -> str:

@@ -63,8 +63,6 @@ class SubmitJob(Message, frozen=True):
     chunks: Annotated[tuple[Chunk, ...], Meta(min_length=1, max_length=MAX_SUBMITTED_CHUNKS)]
     digest: Id[str]
     """A hash of the chunks, so that the chunks of two submissions are never mixed."""
-    framework_id: Id[FrameworkId] = FrameworkId("")
-    """A disconnected framework that becomes the job and keeps its tasks; empty: admit a new framework."""
 
 
 class ReadJob(Message, frozen=True):

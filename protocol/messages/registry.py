@@ -271,14 +271,13 @@ class RemoveFramework(Message, frozen=True):
 
 
 class CreateJob(Message, frozen=True):
-    """Admits a framework with the first chunk of its job, or makes `framework_id` a job. An existing job with the same
-    operation or unique name is returned unchanged, unless its submission is incomplete and has another digest."""
+    """Admits a framework with the first chunk of its job. An existing job with the same operation or unique name is
+    returned unchanged, unless its submission is incomplete and has another digest."""
 
     admit: AdmitFramework
     job: Job
     size_bytes: int
     """The size of all chunks of the submission."""
-    framework_id: FrameworkId = FrameworkId("")
 
 
 class AppendToJob(Message, frozen=True):

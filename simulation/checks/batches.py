@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ...features.jobs.batch.order import Kept
+from ...features.jobs.batch.order import INDEX, Kept
 from ...features.jobs.batch.scheduler import Batch
-from ...features.jobs.batch.state import INDEX, LOST
+from ...features.jobs.batch.state import LOST
 from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
 from ...features.jobs.specs.jobs import BatchSpec
 from ...protocol.ids import FrameworkId

@@ -85,7 +85,7 @@ class EveryJobEnds(ClusterInvariant):
                 self.fail(f"{run.job_id} has no result, and its scheduler has stopped")
         elif len(record.results) > 1 or not record.states[-1].is_terminal:
             self.fail(f"{run.job_id} had news after its result: {', '.join(record.states)}")
-        elif record.results[0].ok and run.streams_output and run.spec.command[0] == "echo" and not record.output_lost:
+        elif record.results[0].ok and run.streams and run.spec.command[0] == "echo" and not record.output_lost:
             written = " ".join(run.spec.command[1:]).encode() + b"\n"
             if not record.output["stdout"].endswith(written):
                 self.fail(f"{run.job_id} wrote {written!r}, and was done after {record.output['stdout']!r}")

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
+from ...features.commands.reads import STREAMS
 from ...features.commands.results import JobLocation, JobResult, JobState
-from ...features.commands.runs import JobRun
+from ...features.commands.runs import Attempt, Chunk, JobRun
 from ...features.commands.scheduler import Close, CommandScheduler, Kill, Signal
+from ...features.jobs.batch.order import Group
 from ...features.jobs.specs.jobs import TaskSpec
 
 JOB = "JOB"
@@ -30,11 +32,10 @@ class JobRecord:
     def on_state(self, state: JobState, location: JobLocation | None) -> None:
         self.states.append(state)
 
-    def on_output(self, stream: str, data: bytes) -> None:
-        self.output[stream] += data
-
-    def on_output_lost(self, stream: str, why: str) -> None:
-        self.output_lost.append(why)
+    def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        self.output[stream] += chunk.data
+        if chunk.error or chunk.skipped_bytes:
+            self.output_lost.append(chunk.error or "rotated")
 
     def on_done(self, result: JobResult) -> None:
         self.states.append(result.state)
@@ -76,7 +77,7 @@ class CommandUser(CommandScheduler):
     def _job(self, command: tuple[str, ...], streams_output: bool, fields: dict[str, Any]) -> JobRun:
         job_id, record = f"job-{self._token}.{len(self.records)}", JobRecord()
         spec = TaskSpec(name="job", command=command, env={JOB: job_id}, **{"mem": 32, **fields})
-        run = JobRun(job_id, spec, record, streams_output)
+        run = JobRun(job_id, Group(spec), record, STREAMS if streams_output else ())
         self.records[run] = record
         return run
 

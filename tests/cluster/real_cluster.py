@@ -239,12 +239,21 @@ class Cluster(ClusterProcesses):
         path.write_text(text)
         return str(path)
 
-    def batch(self, name: str, *, shell: str, group: str = "t", local: bool = False, **fields: object) -> str:
+    def batch(self, name: str, *, shell: str, group: str = "t", **fields: object) -> str:
         """Submit a batch of one group; its framework's id. The first task is `GROUP.0`."""
         task = {"name": group, "shell": shell, "cpus": 0.1, "mem": 16, **fields}
-        return self.ok(
-            "submit", *["--local"] * local, self.file(f"{name}.json", json.dumps({"name": name, "task": [task]}))
-        ).strip()
+        return self.ok("submit", self.file(f"{name}.json", json.dumps({"name": name, "task": [task]}))).strip()
+
+    def own_batch(self, spec: dict[str, Any]) -> tuple[Process, str]:
+        """Run a batch's scheduler as a user's own framework; its process, and its id once it has launched a task."""
+        program = (
+            "import json, sys; from mesos_actor import run\n"
+            "from mesos_actor.features.jobs.batch.scheduler import Batch\n"
+            "from mesos_actor.features.jobs.specs.jobs import batch_spec\n"
+            "run(Batch(batch_spec(json.loads(sys.argv[1]))), sys.argv[2])"
+        )
+        process = self._begin(spec["name"], [sys.executable, "-c", program, json.dumps(spec), self.masters], None)
+        return process, self.until_task(f"{spec['task'][0]['name']}.0", "RUNNING")["framework_id"]
 
     def logs(self) -> str:
         """What the masters and agents had to say, for the message of a test that fails."""

@@ -103,7 +103,7 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
 
 def test_a_name_that_is_not_there_is_status_1_whatever_is_wanted_of_it(shared: Cluster) -> None:
     for arguments in (
-        *(("kill",), ("logs",), ("why",), ("teardown",), ("gone",), ("wait",), ("submit", "--resume")),
+        *(("kill",), ("logs",), ("why",), ("teardown",), ("gone",), ("wait",), ("submit", "--again")),
         *(("tasks", "--agent"), ("tasks", "--framework"), ("offers", "--framework"), ("service", "remove")),
     ):
         ended = shared.cli(*arguments, "no-such-thing")
@@ -111,13 +111,13 @@ def test_a_name_that_is_not_there_is_status_1_whatever_is_wanted_of_it(shared: C
 
 
 def test_teardown_ends_a_framework_and_its_tasks(shared: Cluster) -> None:
-    framework_id = shared.batch("torn", shell="echo $$; exec sleep 86404", group="torn", local=True)
-    shared.until_task("torn.0", "RUNNING")
+    task = {"name": "torn", "shell": "echo $$; exec sleep 86404"}
+    scheduler, framework_id = shared.own_batch({"name": "torn", "task": [task]})
     pid = int(until(lambda: shared.ok("logs", "torn.0"), "its process id"))
     assert shared.ok("teardown", framework_id) == f"{framework_id} is torn down\n"
 
     until(lambda: not is_alive(pid), "the task has ended")
-    until(lambda: not shared.pids_with("cli.scheduler " + str(shared.home)), "its scheduler has ended")
+    scheduler.ended()
     assert shared.framework(framework_id)["outcome"] == "failed: torn down"
     assert shared.cli("wait", framework_id).status == 1
 

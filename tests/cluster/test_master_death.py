@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import signal
 from pathlib import Path
@@ -73,11 +72,9 @@ def test_a_task_that_ended_without_a_master_is_told_to_the_next(cluster: Cluster
 
 @pytest.mark.thorough
 def test_a_failover_deadline_survives_the_master(cluster: Cluster) -> None:
-    spec = '{"name": "late", "failover_timeout": "8s", "task": [{"name": "late", "shell": "exec sleep 86407"}]}'
-    framework_id = cluster.ok("submit", "--local", cluster.file("late.json", spec)).strip()
-    cluster.until_task("late.0", "RUNNING")
-    for pid in cluster.pids_with("cli.scheduler"):
-        os.kill(pid, signal.SIGKILL)
+    spec = {"name": "late", "failover_timeout": "8s", "task": [{"name": "late", "shell": "exec sleep 86407"}]}
+    scheduler, framework_id = cluster.own_batch(spec)
+    scheduler.kill()
     until(lambda: cluster.framework(framework_id)["state"] == "disconnected", "the master has noticed")
     deadline_us = cluster.framework(framework_id)["deadline_us"]
     cluster.master.kill()

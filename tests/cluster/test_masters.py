@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
 import signal
 from collections.abc import Callable, Iterator
@@ -53,11 +52,8 @@ def test_the_leader_is_killed_while_tasks_run(masters: Masters, tmp_path: Path) 
     masters.start_agent("h2")
     leader = masters.until_leader()
     masters.set_weight("ads", 2_500)
-    away_spec = '{"name": "away", "failover_timeout": "1h", "task": [{"name": "a", "shell": "exec sleep 86409"}]}'
-    away = masters.ok("submit", "--local", masters.file("away.json", away_spec)).strip()
-    masters.until_task("a.0", "RUNNING")
-    for pid in masters.pids_with("cli.scheduler"):
-        os.kill(pid, signal.SIGKILL)
+    scheduler, away = masters.own_batch({"name": "away", "task": [{"name": "a", "shell": "exec sleep 86409"}]})
+    scheduler.kill()
     until(lambda: masters.framework(away)["state"] == "disconnected", "the framework is missed")
     deadline_us = masters.framework(away)["deadline_us"]
     line = f"echo $$ > {tmp_path}/pid; {gate(tmp_path / 'go')}; exit 0"

@@ -26,7 +26,6 @@ ELSEWHERE = (
     "start --http on --containerizers docker",  # needs Docker Engine
     "keys rotate",  # needs a restart of every process: test_key_rotation.py
     "keys retire",
-    "submit --resume",  # needs a local scheduler that has died: test_submit.py
 )
 """The beginnings of commands of which only the options are checked here."""
 LAST = ("teardown ID", "gone AGENT", "access set prometheus --rights view")

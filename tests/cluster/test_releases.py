@@ -63,15 +63,13 @@ def test_tasks_run_on_while_releases_change(bare: Cluster, before: Env, upgrade:
         bare.rows("status")
         master = replace(bare, "master", master, {"MESOS_ACTOR_MASTER_EVENT_WRITE_DELAY": "0s"})
     agent = bare.start_agent("h1", env=old)
-    framework_id = bare.batch(
-        "kept", shell=f"echo begin; {gate(tmp_path / 'go')}; echo end; exit 7", group="kept", local=True
-    )
+    framework_id = bare.batch("kept", shell=f"echo begin; {gate(tmp_path / 'go')}; echo end; exit 7", group="kept")
     task = bare.until_task("kept.0", "RUNNING")
 
     replace(bare, "master", master, new)
     until(lambda: [row["state"] for row in bare.rows("agents")] == ["active"], "the other release's agent has joined")
     assert bare.until_task("kept.0", "RUNNING")["agent_id"] == task["agent_id"]
-    bare.batch("between", shell="true", group="between", local=True)
+    bare.batch("between", shell="true", group="between")
     bare.until_task("between.0", "FINISHED")
 
     replace(bare, "h1", agent, new)

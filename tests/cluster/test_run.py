@@ -11,16 +11,24 @@ from tests.cluster.real_cluster import LIMIT_S, Cluster, is_alive, until
 
 
 def test_the_output_and_the_status_of_the_command_are_those_of_run(shared: Cluster) -> None:
-    ended = shared.cli("run", "--cpus", "0.1", "--", "sh", "-c", "echo to out; echo to err >&2; exit 7")
+    ended = shared.cli(
+        "run", "--cpus", "0.1", "--", "sh", "-c", "echo to out; printf 'to err\\n\\377\\000' >&2; exit 7"
+    )
 
     assert (ended.status, ended.out) == (7, "to out\n"), ended
     assert "to err\n" in ended.err
 
 
-def test_a_command_that_ends_well_says_only_where_it_ran(shared: Cluster) -> None:
-    ended = shared.cli("run", "--constraint", "rack==r2", "--", "python3", "-c", "print(6 * 7)")
+def test_a_command_that_ends_well_gets_its_surroundings_and_says_only_where_it_ran(shared: Cluster) -> None:
+    path = shared.file("greeting.txt", "hello")
+    line = "cat greeting.txt; echo; ulimit -S -n; echo $PORT0; seq 1 200000; printf 'no newline'"
+    ended = shared.cli("run", "--constraint", "rack==r2", "--ports", "1", "--uri", path, "--shell", "--", line)
 
-    assert (ended.status, ended.out) == (0, "42\n"), ended
+    assert ended.status == 0, ended.err
+    greeting, open_files, port, rest = ended.out.split("\n", 3)
+    assert (greeting, int(open_files)) == ("hello", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    assert 32000 <= int(port) <= 32019
+    assert rest == "".join(f"{n}\n" for n in range(1, 200_001)) + "no newline"
     assert len(ended.err.splitlines()) == 1
     assert ended.err.endswith(" on h2\n")
 
@@ -30,12 +38,6 @@ def test_a_command_that_dies_of_a_signal_gives_128_and_the_signal(shared: Cluste
 
     assert ended.status == 128 + signal.SIGSEGV, ended
     assert "SIGSEGV" in ended.err.splitlines()[-1]
-
-
-def test_a_command_sees_the_limit_of_open_files_that_the_agent_was_started_with(shared: Cluster) -> None:
-    ended = shared.cli("run", "--cpus", "0.1", "--shell", "--", "ulimit -S -n")
-
-    assert (ended.status, ended.out) == (0, f"{resource.getrlimit(resource.RLIMIT_NOFILE)[0]}\n"), ended
 
 
 def test_a_program_that_is_not_there_is_told_in_one_line(shared: Cluster) -> None:
@@ -55,13 +57,6 @@ def test_instances_are_told_apart_by_their_index(shared: Cluster) -> None:
     assert lines == ["a b 0", "a b 1", "a b 2"]
 
 
-def test_one_failed_instance_of_several_gives_its_status(shared: Cluster) -> None:
-    ended = shared.cli("run", "--cpus", "0.1", "--instances", "3", "--shell", "--", "exit $((MESOS_ACTOR_INDEX * 3))")
-
-    assert ended.status in (3, 6), ended
-    assert "exited with status" in ended.err.splitlines()[-1]
-
-
 def test_several_instances_end_with_the_status_of_the_one_that_failed_first(shared: Cluster) -> None:
     """The other one is killed by `run` itself, and ends by SIGTERM."""
     line = "test $MESOS_ACTOR_INDEX = 0 && exit 3; exec sleep 86406"
@@ -69,20 +64,6 @@ def test_several_instances_end_with_the_status_of_the_one_that_failed_first(shar
 
     assert ended.status == 3, ended
     assert ended.err.splitlines()[-1].endswith(".0 FAILED: Command exited with status 3")
-
-
-def test_a_port_of_the_agent_is_given_and_told(shared: Cluster) -> None:
-    ended = shared.cli("run", "--ports", "1", "--constraint", "hostname==h2", "--shell", "--", "echo $PORT0")
-
-    assert ended.status == 0, ended
-    assert 32000 <= int(ended.out) <= 32019
-
-
-def test_a_local_file_is_brought_to_the_sandbox(shared: Cluster) -> None:
-    path = shared.file("greeting.txt", "hello from the file\n")
-    ended = shared.cli("run", "--uri", path, "--", "cat", "greeting.txt")
-
-    assert (ended.status, ended.out) == (0, "hello from the file\n"), ended
 
 
 def test_a_lost_output_changes_no_exit_status(shared: Cluster) -> None:
@@ -131,19 +112,6 @@ def test_ctrl_c_ends_the_task(shared: Cluster) -> None:
     assert not is_alive(pid)
 
 
-def test_what_cannot_be_read_back_into_a_pipe_is_no_error(shared: Cluster) -> None:
-    ended = shared.cli("run", "--", "sh", "-c", "printf 'no newline'; printf '\\377\\000' >&2")
-
-    assert (ended.status, ended.out) == (0, "no newline"), ended
-
-
-def test_a_large_output_comes_whole(shared: Cluster) -> None:
-    ended = shared.cli("run", "--", "seq", "1", "200000")
-
-    assert ended.status == 0, ended
-    assert ended.out == "".join(f"{n}\n" for n in range(1, 200_001))
-
-
 def test_run_without_a_cluster_gives_up_in_one_line(shared: Cluster) -> None:
     ended = shared.cli("run", "--masters", "127.0.0.1:1", "--timeout", "0.5", "--", "true")
 
@@ -180,4 +148,5 @@ def test_run_ends_when_nobody_reads_its_output(shared: Cluster) -> None:
     assert done.stdout == f"y\n{128 + signal.SIGPIPE}\n"
     assert "Traceback" not in done.stderr
     assert len(done.stderr.splitlines()) == 1, done.stderr
-    assert shared.rows("tasks", state="RUNNING") == []
+    task_id = done.stderr.split()[1]
+    assert [row["state"] for row in shared.rows("tasks", task_id=task_id)] == ["KILLED"]

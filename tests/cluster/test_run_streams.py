@@ -55,15 +55,3 @@ def test_output_goes_to_files_of_ours(shared: Cluster, tmp_path: Path) -> None:
     assert (ended.returncode, ended.stdout) == (0, b""), ended
     assert ended.stderr.count(b"] to err\n") == 2
     assert {path.name: path.read_text() for path in (tmp_path / "out").iterdir()} == {"0.txt": "0\n", "1.txt": "1\n"}
-
-
-def test_a_submitted_batch_leaves_its_output_where_it_was_submitted(shared: Cluster, tmp_path: Path) -> None:
-    (tmp_path / "in.txt").write_text("read where it was submitted\n")
-    task = '[[task]]\nname = "t"\ncommand = ["cat", "in.txt"]\nuris = ["in.txt"]\nstdout = "%x.%a"\ncpus = 0.1\n'
-    (tmp_path / "jobs.toml").write_text(f'name = "b"\n{task}')
-    command = [sys.executable, "-m", "mesos_actor"]
-    environment = shared.environment()
-    submitted = subprocess.check_output([*command, "submit", "jobs.toml"], cwd=tmp_path, env=environment, text=True)
-    subprocess.check_output([*command, "wait", submitted.strip()], env=environment)
-
-    assert (tmp_path / "t.0").read_text() == "read where it was submitted\n"

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
-import signal
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -36,19 +36,12 @@ def test_a_batch_in_two_stages_finishes_and_wait_says_so(shared: Cluster, tmp_pa
     assert sorted((tmp_path / "total").read_text().split()) == ["0", "1", "2"]
 
 
-def test_a_batch_whose_task_fails_fails_wait(shared: Cluster) -> None:
-    framework_id = shared.batch("bad", shell="exit 4", group="broken")
+def test_a_batch_whose_task_fails_as_often_as_it_may_fails_wait(shared: Cluster, tmp_path: Path) -> None:
+    framework_id = shared.batch("bad", shell=f"echo x >> {tmp_path}/tries; exit 4", group="broken", retries=2)
     ended = shared.cli("wait", framework_id)
 
     assert ended.status == 1, ended
     assert ended.out == f"{framework_id} failed: broken[0] FAILED: Command exited with status 4\n"
-
-
-def test_a_failed_task_is_tried_again_as_often_as_asked(shared: Cluster, tmp_path: Path) -> None:
-    line = f"echo x >> {tmp_path}/tries; [ $(wc -l < {tmp_path}/tries) -eq 3 ]"
-    framework_id = shared.batch("again", shell=line, retries=2)
-
-    assert shared.cli("wait", framework_id).status == 0
     assert (tmp_path / "tries").read_text() == "x\n" * 3
 
 
@@ -95,56 +88,47 @@ def test_wait_works_from_another_home_with_the_same_keys(shared: Cluster, tmp_pa
     assert waiting.ended().status == 0
 
 
-def test_a_batch_moves_into_the_cluster_after_its_local_scheduler_was_killed(cluster: Cluster, tmp_path: Path) -> None:
-    line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran; {gate(tmp_path / 'go')}"
-    framework_id = cluster.batch("long", shell=line, instances=3, cpus=2, local=True)
-    until(lambda: (tmp_path / "ran").exists() and len((tmp_path / "ran").read_text().split()) == 2, "two tasks run")
-    (scheduler,) = cluster.pids_with("mesos_actor.apps.cli.scheduler")
-    os.kill(scheduler, signal.SIGKILL)
-    until(lambda: cluster.framework(framework_id)["state"] == "disconnected", "the master has noticed")
-
-    assert len(cluster.rows("tasks", state="RUNNING")) == 2
-    waiting = cluster.spawn("wait", framework_id)
-    remedy = f"mesos-actor submit --resume {framework_id}"
-    assert remedy in cluster.ok("status")
-    assert remedy in cluster.ok("why", framework_id)
-    until(lambda: remedy in waiting.err(), "`wait` names the command")
-    assert cluster.ok(*remedy.split()[1:]).strip() == framework_id
-    assert not cluster.pids_with("mesos_actor.apps.cli.scheduler")
-    (tmp_path / "go").touch()
-    assert waiting.ended().out == f"{framework_id} finished\n"
-    assert "--resume" not in cluster.ok("status")
-    assert sorted((tmp_path / "ran").read_text().split()) == ["0", "1", "2"]
+def submit_in(cluster: Cluster, here: Path, task: str) -> tuple[str, str]:
+    """Submit a file with this group `t` in the directory `here`. Returns the batch's id and what `submit` said."""
+    (here / "jobs.toml").write_text(f'name = "b"\n[[task]]\nname = "t"\ncpus = 0.1\n{task}')
+    command = [sys.executable, "-m", "mesos_actor", "submit", "jobs.toml"]
+    done = subprocess.run(command, cwd=here, env=cluster.environment(), capture_output=True, text=True, check=True)
+    return done.stdout.strip(), done.stderr
 
 
-def test_a_batch_whose_scheduler_runs_is_left_alone(shared: Cluster, tmp_path: Path) -> None:
-    framework_id = shared.batch("alone", shell=gate(tmp_path / "go"), group="alone", local=True)
-    directory = shared.home / ".local/state/mesos-actor/schedulers" / framework_id
-    before = {name: (directory / name).read_bytes() for name in ("spec.json", "ready.json")}
-    ended = shared.cli("submit", "--resume", framework_id, "--masters", f"{shared.masters},127.0.0.1:1")
+def test_a_task_that_shares_the_directory_writes_its_output_there_as_it_runs(shared: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "in.txt").write_text("read where it was submitted\n")
+    line = json.dumps(f"cat in.txt; echo to err >&2; {gate(tmp_path / 'go')}")
+    task = f'shell = {line}\nuris = ["in.txt"]\nstdout = "out/$(x) %a"\nstderr = "out/$(x) %a"\n'
+    framework_id, said = submit_in(shared, tmp_path, task)
+    file = tmp_path / "out" / "$(x) 0"
+    until(lambda: file.exists() and file.read_text().endswith("to err\n"), "the output is there, without `wait`")
     (tmp_path / "go").touch()
 
-    assert (ended.status, ended.out) == (2, ""), ended
-    assert "its scheduler runs already, as process" in ended.err
-    assert {name: (directory / name).read_bytes() for name in before} == before
-    assert shared.cli("wait", framework_id).out == f"{framework_id} finished\n"
-
-
-def test_a_finished_batch_that_is_resumed_does_not_run_again(shared: Cluster, tmp_path: Path) -> None:
-    framework_id = shared.batch("once", shell=f"echo x >> {tmp_path}/ran", local=True)
+    assert f"fetched by: mesos-actor wait {framework_id}" in said
     assert shared.cli("wait", framework_id).status == 0
-    ended = shared.cli("submit", "--resume", framework_id)
-
-    assert "Traceback" not in ended.err
-    assert (tmp_path / "ran").read_text() == "x\n"
+    assert {path: path.read_text() for path in file.parent.iterdir()} == {file: "read where it was submitted\nto err\n"}
 
 
-def test_submit_without_a_master_leaves_no_scheduler(shared: Cluster) -> None:
-    spec = json.dumps({"name": "lost", "task": [{"name": "t", "command": ["true"]}]})
-    ended = shared.cli(
-        "submit", "--local", "--masters", "127.0.0.1:1", "--timeout", "2", shared.file("lost.json", spec)
-    )
+def test_wait_fetches_the_output_of_an_agent_whose_directory_only_has_the_same_name(
+    bare: Cluster, tmp_path: Path
+) -> None:
+    out = tmp_path / "out"
+    out.mkdir()
+    apart = ("unshare", "--map-root-user", "--mount", "sh", "-c", 'mount -t tmpfs none "$0" && exec "$@"', str(out))
+    if subprocess.run([*apart, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("this user cannot make a mount namespace")
+    bare.start_master()
+    bare.start_agent("h1", through=apart)
+    line = json.dumps(f"echo $MESOS_ACTOR_INDEX; echo to err >&2; ls -A {out}")
+    task = f'shell = {line}\ninstances = 2\nstdout = "out/%a.txt"\nstderr = "out/%x/%a.err"\n'
+    framework_id, _ = submit_in(bare, tmp_path, task)
+    until(lambda: bare.framework(framework_id)["state"] == "removed", "the batch has ended by itself")
+    assert not list(out.glob("*.txt"))
 
-    assert ended.status == 69, ended
-    assert "no master took the framework in within 2 s" in ended.err
-    until(lambda: not shared.pids_with("127.0.0.1:1"), "no process of the submission is left")
+    ends = [bare.cli("wait", *more, framework_id) for more in ((), (), ("--output-dir", str(tmp_path / "copy")))]
+
+    assert [(one.status, one.err) for one in ends] == [(0, "")] * 3
+    for top in (out, tmp_path / "copy"):
+        files = {str(path.relative_to(top)): path.read_text() for path in top.rglob("*") if path.is_file()}
+        assert files == {"0.txt": "0\n", "1.txt": "1\n", "t/0.err": "to err\n", "t/1.err": "to err\n"}

@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mesos_actor.apps.cli.submission import detached
 from mesos_actor.isolation.launcher.exit_log import ExitLog
 from mesos_actor.isolation.launcher.wire import LOG_NAME
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
@@ -190,20 +189,12 @@ def _read_records(directory: Path) -> object:
     return sorted(ContainerRecords(directory, Assigned).read(), key=str)
 
 
-def _write_scheduler(directory: Path) -> Iterator[object]:
-    wanted = {"kind": "batch", "spec": {"command": "rm -r /data/1"}, "masters": "a:1", "key_dir": "", "insecure": False}
-    with detached.disk_errors():
-        detached._write(directory, wanted)
-    yield wanted
-
-
 SPECIMENS = (
     Specimen("agent's or framework's store", _write_store, _read_store),
     Specimen("the same, killed", _write_store, _read_store, killed=True),
     Specimen("master's registry", _write_registry, _read_registry),
     Specimen("launcher's log of exits", _write_exits, _read_exits),
     Specimen("containers' records", _write_records, _read_records),
-    Specimen("detached scheduler", _write_scheduler, detached.read_wanted),
 )
 
 

@@ -189,7 +189,7 @@ def test_a_client_changes_its_own_frameworks_and_nothing_else() -> None:
     foreign: list[Any] = [UpdateFramework(mine, of(BOB)), RemoveFramework(mine, 2)]
     foreign.append(AdmitFramework(of(ALICE), OperationId("p"), 2))
     job = Job("batch", "digest", 1)
-    foreign += [CreateJob(foreign[-1], job, 0), CreateJob(AdmitFramework(of(BOB), OperationId("q"), 2), job, 0, mine)]
+    foreign.append(CreateJob(foreign[-1], job, 0))
     foreign.append(AppendToJob(mine, "digest", 0, b"", 0, 0))
     for attempt in foreign:
         before = s.records()

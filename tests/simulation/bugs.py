@@ -251,8 +251,8 @@ def groups_are_opened_twice(patch: pytest.MonkeyPatch) -> None:
     """A batch that comes back makes its open groups ready once more."""
     begin = BatchState.__init__
 
-    def begin_twice(self: BatchState, spec: Any, kept: Any = None, killed_fails: bool = False) -> None:
-        begin(self, spec, kept, killed_fails)
+    def begin_twice(self: BatchState, spec: Any, kept: Any = None) -> None:
+        begin(self, spec, kept)
         for group in self.groups.values() if kept else ():
             group.ready.extend(tuple(group.ready))
 

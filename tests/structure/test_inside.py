@@ -15,6 +15,7 @@ MODULES = sorted(ISOLATION.rglob("*.py"))
 
 RESOLVERS = {"open_inside", "make_inside", "open_through", "Tree", "open_at"}
 CALLERS = {
+    "launcher/output_files.py": {"open_inside"},
     "confinement/entry.py": {"open_inside"},  # the working directory
     "privacy/hiding.py": {"make_inside", "open_inside"},  # the temporary directories in a sandbox
     "pipeline/group_volumes.py": {"open_inside"},
@@ -67,6 +68,7 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "launcher/output_files.redirect": "only the text of a notice",
     "disk/isolator._add_root": "the name has passed directory_name",
     "disk/leftovers.remove_project": "the number of a project",
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",

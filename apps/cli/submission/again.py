@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable
 from typing import Any
 
 from ....features.jobs.batch.state import BatchState
@@ -14,30 +12,18 @@ from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
 from ....runtime.connection import Connection
 from . import jobs
-from .batches import AGAIN_LABEL
-from .detached import disk_errors, kept_by, locked, read_wanted, submitted
 
-SUCCESSOR_FILE = "successor"
+AGAIN_LABEL = "mesos-actor/again"
+"""The label of a batch that holds the id of the batch whose unfinished part it runs."""
 NOTHING_LEFT = "every instance has finished, or was ended for good; to run it anew, submit it"
 
 
-def run_again(
-    cluster: Connection, framework_id: str, start: Callable[[dict[str, Any], str], str], changes: dict[str, Any]
-) -> str:
-    """Submit the rest of a batch through `start(spec, predecessor)` (see `unfinished`) and return the new id. If the
-    batch was already resubmitted, use its latest run, so that repeating the command runs nothing twice."""
-    while True:
-        known = {row["framework_id"]: row for row in cluster.query("frameworks")}
-        newest = newest_run(known, framework_id)
-        if "job" in known.get(newest, {}):
-            return start(unfinished(cluster, known, newest, changes), newest)
-        directory = submitted(newest, "--again")
-        successor, holder = directory / SUCCESSOR_FILE, f"another `submit --again {newest}`"
-        with locked(directory / "resume.lock", cluster.timeout_s, holder), disk_errors():
-            if not successor.is_file():
-                new = start(unfinished(cluster, known, newest, changes), newest)
-                successor.write_text(new)
-                return new
+def rest_of(cluster: Connection, framework_id: str, changes: dict[str, Any]) -> tuple[dict[str, Any], str]:
+    """Return the spec for the rest of a batch (see `unfinished`), and the id of the batch that it continues. If the
+    batch was already resubmitted, that is its latest run, so that repeating the command runs nothing twice."""
+    known = {row["framework_id"]: row for row in cluster.query("frameworks")}
+    newest = newest_run(known, framework_id)
+    return unfinished(cluster, known, newest, changes), newest
 
 
 def newest_run(known: dict[str, Row], framework_id: str) -> str:
@@ -50,9 +36,6 @@ def newest_run(known: dict[str, Row], framework_id: str) -> str:
 
 
 def _successor(known: dict[str, Row], framework_id: str) -> str:
-    with contextlib.suppress(NotFound):  # it is a job, or was submitted on another host
-        if (file := submitted(framework_id, "--again") / SUCCESSOR_FILE).is_file():
-            return file.read_text()
     owner = known.get(framework_id, {}).get("principal", "")
     # Any framework can have the label, so check its principal too.
     labelled = (name for name, row in known.items() if row["labels"].get(AGAIN_LABEL) == framework_id)
@@ -61,13 +44,13 @@ def _successor(known: dict[str, Row], framework_id: str) -> str:
 
 def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return the spec and the records of an ended batch. `row` is empty if the cluster has forgotten the batch."""
-    described = row.get("job") or read_wanted(submitted(framework_id, "--again"))
-    if (kind := described["kind"]) != "batch":
-        raise InvalidInput(f"--again {framework_id}: that is not a batch; see mesos-actor {kind} apply")
-    if row and row["state"] != "removed":
+    if not row:
+        raise NotFound(f"--again {framework_id}: the cluster knows no such batch, or it ended too long ago; submit it")
+    if (kind := row.get("job", {}).get("kind")) != "batch":
+        advice = f"see mesos-actor {kind} apply" if kind else "give what submit has printed"
+        raise InvalidInput(f"--again {framework_id}: that is not a submitted batch; {advice}")
+    if row["state"] != "removed":
         raise InvalidInput(f"--again {framework_id}: the batch has not ended; see: mesos-actor wait {framework_id}")
-    if "job" not in row:
-        return described["spec"], kept_by(submitted(framework_id, "--again"))
     if row["outcome"] == "finished":
         raise InvalidInput(f"--again {framework_id}: {NOTHING_LEFT}")
     submission, kept = jobs.read(cluster, framework_id)

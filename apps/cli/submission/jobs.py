@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ....protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
+from ....protocol.errors import InvalidInput, Unanswered, Unavailable
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.clients import Instruct
 from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
@@ -26,6 +26,8 @@ from .away import away_text
 if TYPE_CHECKING:
     from ....features.jobs.hosting.submission import Submission
 
+OUTPUT_LABEL = "mesos-actor/output"
+"""The label of a batch that holds its `output_files.Plan`, as JSON. A finished batch has no spec any more."""
 POLL_INTERVAL_S = 0.05
 START_TIMEOUT_S = 30.0
 """How long a command waits for a scheduler that the cluster is starting."""
@@ -58,20 +60,14 @@ def ambiguity(kind: str, name: str, found: Sequence[Mapping[str, Any]]) -> str:
     return f"there are {len(found)} {kind} {name!r}: {ids}; end all but one of them with: mesos-actor teardown ID"
 
 
-def submit(
-    cluster: Connection,
-    submission: Submission,
-    operation_id: str = "",
-    framework_id: str = "",
-    kept: Mapping[str, bytes] | None = None,
-) -> str:
+def submit(cluster: Connection, submission: Submission, operation_id: str = "") -> str:
     """Create a job and return its id (see Submission.message). If a service or cron job of this name exists, apply the
     spec to that job instead. Raises InvalidInput, Unavailable."""
     from ....features.jobs.hosting.runner import make_scheduler
     from ....features.jobs.shell.cron_schedule import CronSchedule
 
     scheduler = make_scheduler(CronSchedule, submission)
-    message = submission.message(operation_id or client.new_id(), scheduler, framework_id, kept)
+    message = submission.message(operation_id or client.new_id(), scheduler)
     job, exists = cluster.call(lambda opened: _submit(opened, message))
     if exists and submission.kind != "batch":
         instruct(cluster, job, {"do": "apply", "spec": submission.spec})
@@ -79,14 +75,7 @@ def submit(
 
 
 async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]:
-    try:
-        result = await opened.order(message)
-    except NotFound as error:
-        if SubmitJob.__name__ not in str(error):
-            raise
-        raise InvalidInput(
-            "the masters are of an earlier release and run no schedulers; upgrade them, or use: submit --local"
-        ) from None
+    result = await opened.order(message)
     job = result.data.decode()
     with contextlib.suppress(Unavailable):  # the job is stored, so the user needs its id in any case
         if (row := await _started(opened, job)) and (text := away_text(row)):

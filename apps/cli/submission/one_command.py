@@ -170,9 +170,9 @@ def one_command(
     ] = None,
     stdout: Annotated[
         str,
-        typer.Option(metavar="FILE", help="Save its standard output here: out/%a.txt, %a its index; see docs/run.md."),
+        typer.Option(metavar="FILE", help="Save its standard output in: out/%a.txt, %a its index; see docs/run.md."),
     ] = "",
-    stderr: Annotated[str, typer.Option(metavar="FILE", help="Save its standard error here, likewise.")] = "",
+    stderr: Annotated[str, typer.Option(metavar="FILE", help="Save its standard error, likewise.")] = "",
     instances: Annotated[
         int, typer.Option(metavar="N", help="How many copies, told apart by MESOS_ACTOR_INDEX.", parser=whole(1))
     ] = 1,

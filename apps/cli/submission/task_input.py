@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from ....features.jobs.batch.input import PIECE_BYTES, InputRead
+from ....features.commands.input import PIECE_BYTES, InputRead
 from ....protocol.errors import LocalError
 
 FOREGROUND_S = 0.5

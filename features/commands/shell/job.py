@@ -11,11 +11,12 @@ from typing import Any
 
 from ....protocol.errors import InvalidInput, Unavailable
 from ....runtime.sandbox_client import check_path
+from ...jobs.batch.order import Group
 from ...jobs.specs.checks import check_text
 from ...jobs.specs.jobs import TaskSpec
-from ..reads import Chunk, Cursor
+from ..reads import STREAMS, Cursor
 from ..results import JobFailed, JobLocation, JobResult, JobState
-from ..runs import JobRun
+from ..runs import Attempt, Chunk, JobRun
 from ..scheduler import Kill, Read, Signal
 from .scheduler_thread import SchedulerThread, promise
 
@@ -44,7 +45,7 @@ class Job:
         #: The result, whatever happens. It is never an exception.
         self.done: Future[JobResult] = promise()
         self._thread = thread
-        self._run = JobRun(job_id, spec, Listener(self, thread, on_output), streams_output=on_output is not None)
+        self._run = JobRun(job_id, Group(spec), Listener(self, thread, on_output), STREAMS if on_output else ())
 
     def __repr__(self) -> str:
         return f"<Job {self.id} {self.state}>"
@@ -141,13 +142,13 @@ class Listener:
             with self._thread.calling_user():
                 self.job.started.set_result(location)
 
-    def on_output(self, stream: str, data: bytes) -> None:
-        if self._on_output is not None:
+    def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        if chunk.error or chunk.skipped_bytes:
+            why = chunk.error or f"rotation deleted {chunk.skipped_bytes} bytes"
+            self._thread.log.event("warning", "job_output_lost", {"job": self.job.id, "stream": stream, "text": why})
+        if chunk.data and self._on_output is not None:
             with self._thread.calling_user():
-                self._on_output(stream, data)
-
-    def on_output_lost(self, stream: str, why: str) -> None:
-        self._thread.log.event("warning", "job_output_lost", {"job": self.job.id, "stream": stream, "text": why})
+                self._on_output(stream, chunk.data)
 
     def on_done(self, result: JobResult) -> None:
         self.job.state = result.state

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from ....protocol.ids import AgentId, FrameworkId, Role, TaskId
-from ....protocol.messages.values import Command, Demand, Offer
+from ....protocol.messages.values import Command, Demand, Offer, Task
 from ....protocol.resources.bundle import Resources
 from ..placement import fill
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
@@ -47,6 +47,9 @@ class Kept(msgspec.Struct, frozen=True, array_like=True):
     awaits_retry: bool = False
     """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
 
+
+INDEX = "MESOS_ACTOR_INDEX"
+"""The environment variable that holds an instance's index."""
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 """States of an instance that is not run again."""
@@ -177,6 +180,24 @@ class Group:
         if self.placement.relations:
             return Demand(role, self.resources, self.launchable() + EXTRA_CANDIDATES, True, spare=EXTRA_CANDIDATES)
         return Demand(role, self.resources, self.launchable(), self.spec.placement == SPREAD)
+
+    def task(self, task_id: TaskId, name: str, resources: Resources, index: int | None, queued: bool) -> Task:
+        """Return the task of the instance `index`; with None, of a single command."""
+        command, _ = self.spec.port_command(self.command, resources)
+        if index is not None:
+            command.env[INDEX] = str(index)
+            command = self.spec.with_item(command, index)
+        task = Task(
+            task_id=task_id,
+            name=name,
+            resources=resources,
+            command=command,
+            kill_grace_ms=self.grace_ms,
+            max_completion_ms=self.limit_ms,
+            limits=self.limits,
+            queued=queued,
+        )
+        return self.spec.with_sidecars(self.spec.with_checks(task))
 
     def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:
         """Return the resources of up to `most` instances that fit in `available`, and the remainder."""

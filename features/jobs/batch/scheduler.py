@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
@@ -15,7 +16,7 @@ from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.task_state import must_be_killed
-from ..specs.jobs import BatchSpec
+from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from ..specs.task_shape import duration_ms
 from .state import BatchState
@@ -34,9 +35,6 @@ class Batch(Framework):
     An instance's state is persisted before its launch is sent. So a batch that is restarted with the same state
     directory resumes, and runs no finished instance twice.
     """
-
-    killed_fails = False
-    """Whether an instance that is killed externally fails the batch, instead of being run again."""
 
     def __init__(self, spec: BatchSpec) -> None:
         self.spec = spec
@@ -64,7 +62,7 @@ class Batch(Framework):
     # -- the framework ----------------------------------------------------------------------------------------------
 
     def on_start(self) -> None:
-        self.state = BatchState(self.spec, self.kept, self.killed_fails)
+        self.state = BatchState(self.spec, self.kept)
         if OUTCOME in self.kept:
             self.state.outcome = self.kept[OUTCOME].decode()
         for name, group in self.state.groups.items():
@@ -76,6 +74,7 @@ class Batch(Framework):
                     self.watch_gang(members, duration_ms(group.spec.start_timeout, name) / 1000)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
+        self.state.framework_id = framework_id
         if self.state.outcome:
             self._finish()
             return
@@ -201,18 +200,13 @@ class Batch(Framework):
     def on_instruction(self, instruction: Instruction) -> None:
         """`{"do": "cancel", "task": …}` cancels an instance permanently; the reply names the instance."""
         try:
-            match json.loads(instruction.data):
-                case {"do": "cancel", "task": str(task_id)}:
-                    instance = self.state.find(task_id)
-                case _:
-                    raise InvalidInput("a batch takes one instruction, cancel, with the id of a task")
-        except (ValueError, InvalidInput) as error:
+            instance = instance_to_cancel(instruction, self.spec.task, self.state.running)
+        except InvalidInput as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
             return
         self.state.cancel(instance)
         self._keep()
-        state = self.state.instances[instance].state
-        self.answer(instruction, data=json.dumps({"instance": "{}[{}]".format(*instance), "state": state}).encode())
+        self.answer(instruction, data=cancel_answer(instance, self.state.instances[instance].state))
         self._go_on()
 
     # -- questions --------------------------------------------------------------------------------------------------
@@ -220,3 +214,31 @@ class Batch(Framework):
     def where(self, task_id: str) -> AgentId:
         """The agent of a task that is believed to be running; otherwise empty."""
         return dict(self.state.launched()).get(TaskId(task_id), AgentId(""))
+
+
+def instance_to_cancel(
+    instruction: Instruction, groups: Sequence[TaskSpec], running: Mapping[TaskId, tuple[str, int]] | None = None
+) -> tuple[str, int]:
+    """Return the group and index of the past, current or future task to cancel. Raises InvalidInput."""
+    try:
+        wanted = json.loads(instruction.data)
+    except ValueError as error:
+        raise InvalidInput(str(error)) from None
+    if (
+        not isinstance(wanted, dict)
+        or wanted.get("do") != "cancel"
+        or not isinstance(task_id := wanted.get("task"), str)
+    ):
+        raise InvalidInput("a batch takes one instruction, cancel, with the id of a task")
+    if running and task_id in running:
+        return running[TaskId(task_id)]
+    for group in groups:
+        found = re.fullmatch(rf"{re.escape(group.name)}\.(\d{{1,9}})(\.\d+)?", task_id)
+        if found and int(found[1]) < group.instances:
+            return group.name, int(found[1])
+    raise InvalidInput(f"the batch has no task {task_id!r}; its tasks are called GROUP.INDEX")
+
+
+def cancel_answer(instance: tuple[str, int], state: str) -> bytes:
+    """Return the answer to `cancel`; `state` is one of Kept's."""
+    return json.dumps({"instance": "{}[{}]".format(*instance), "state": state}).encode()

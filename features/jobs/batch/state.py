@@ -14,7 +14,6 @@ from typing import TypeVar
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from ....protocol.messages.values import Offer, Status, Task
@@ -25,9 +24,7 @@ from ....protocol.validation.task_queue import is_queue_drop
 from ..sites import Sites, has_zone
 from ..specs.jobs import BatchSpec
 from .order import DECODER, END, FAILURE, OVER, BatchOrder, Group, Kept
-
-INDEX = "MESOS_ACTOR_INDEX"
-"""The environment variable that holds an instance's index."""
+from .output_names import output_files
 
 LOST = frozenset(
     {
@@ -76,15 +73,14 @@ def agents_lost(name: str, count: int, status: Status) -> str:
 
 
 class BatchState(BatchOrder):
-    """The whole state of one batch. With `killed_fails`, an externally killed instance fails and is not retried."""
+    """The whole state of one batch."""
 
-    def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes] | None = None, killed_fails: bool = False) -> None:
+    def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec)
-        self._killed_fails = killed_fails
+        #: For the names of output files; the scheduler sets it at its registration.
+        self.framework_id = ""
         #: Attempt whose agent was lost -> its instance. The loss does not count if the agent returns with the attempt.
         self.away: dict[TaskId, tuple[str, int]] = {}
-        #: The update that reported the first failure; None if there is no failure, or it did not come from an update.
-        self.failed_by: Status | None = None
         #: Whether the last `place` stopped at the message size limit, so that the rest of the offer is still useful.
         self.cut_short = False
         self.sites = Sites(kept or {})
@@ -210,21 +206,13 @@ class BatchState(BatchOrder):
         self.settle()
 
     def _task(self, group: Group, instance: tuple[str, int], record: Kept, resources: Resources, queued: bool) -> Task:
-        task_id = self._task_id(instance, record.attempt)
-        command, _ = group.spec.port_command(group.command, resources)
-        command.env[INDEX] = str(instance[1])
-        command = group.spec.with_item(command, instance[1])
-        task = Task(
-            task_id=task_id,
-            name=f"{self.spec.name}/{group.spec.name}{group.spec.which(instance[1])}",
-            resources=resources,
-            command=command,
-            kill_grace_ms=group.grace_ms,
-            max_completion_ms=group.limit_ms,
-            limits=group.limits,
-            queued=queued,
-        )
-        return group.spec.with_sidecars(group.spec.with_checks(task))
+        task_id, spec, index = self._task_id(instance, record.attempt), group.spec, instance[1]
+        task = group.task(task_id, f"{self.spec.name}/{spec.name}{spec.which(index)}", resources, index, queued)
+        if not self.spec.output_marker or task.command is None:
+            return task
+        values = {"index": str(index), "framework": self.framework_id, "task": task_id, "group": spec.name}
+        files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values)
+        return msgspec.structs.replace(task, command=msgspec.structs.replace(task.command, output_files=files))
 
     @staticmethod
     def _task_id(instance: tuple[str, int], attempt: int) -> TaskId:
@@ -245,7 +233,7 @@ class BatchState(BatchOrder):
         if instance is None:
             self._came_back(status)
             return False
-        record, group, failure = self.instances[instance], self.groups[instance[0]], self.failure
+        record, group = self.instances[instance], self.groups[instance[0]]
         # After a restart, only the reason says that the task was queued.
         was_queued = is_queue_drop(status.state, status.reason) or (
             group.queues is not None and status.task_id in group.queues.queued
@@ -265,15 +253,11 @@ class BatchState(BatchOrder):
             self._killed_with_gang(status, instance, record)
         elif is_lost(status):
             self._lost(status, instance, record)
-        elif status.state is TaskState.KILLED and (
-            status.killed_by in EVICTORS or not (self._killed_fails or status.is_killed_as_unhealthy)
-        ):
+        elif status.state is TaskState.KILLED and (status.killed_by in EVICTORS or not status.is_killed_as_unhealthy):
             self._ended(status.task_id, instance, record)
             self._again(instance)
         elif status.state in (TaskState.FAILED, TaskState.KILLED, TaskState.ERROR):
             self._failed(status, instance, record)
-        if self.failure != failure:
-            self.failed_by = status
         if self.unsettled:
             self.settle()
         return True
@@ -337,17 +321,6 @@ class BatchState(BatchOrder):
     def _again(self, instance: tuple[str, int]) -> None:
         self.groups[instance[0]].ready.append(instance[1])
         self.returned += 1
-
-    def find(self, task_id: str) -> tuple[str, int]:
-        """The instance that a past, current or future task of this batch belongs to. Raises InvalidInput."""
-        if TaskId(task_id) in self.running:
-            return self.running[TaskId(task_id)]
-        for name, group in self.groups.items():
-            index, _, attempt = task_id.removeprefix(f"{name}.").partition(".")
-            known = task_id.startswith(f"{name}.") and index.isdecimal() and (not attempt or attempt.isdecimal())
-            if known and int(index) < group.spec.instances:
-                return name, int(index)
-        raise InvalidInput(f"{self.spec.name} has no task {task_id!r}; its tasks are called GROUP.INDEX")
 
     def named(self, instance: tuple[str, int]) -> str:
         """`GROUP[INDEX]`, followed by the instance's item."""

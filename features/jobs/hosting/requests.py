@@ -45,8 +45,7 @@ class Jobs:
         if refusal := self._refusal(request, message):
             self.replies.refuse(ctx, sender, message, *refusal)
             return
-        adopted = self.cluster.frameworks.get(message.framework_id)
-        owner = request.principal if adopted is None else adopted.info.principal
+        owner = request.principal
         admit = AdmitFramework(
             self.cluster.access.owned_by(owner, message.info),
             message.operation_id,
@@ -56,7 +55,7 @@ class Jobs:
             self._max_bytes(owner),
         )
         job = Job(message.kind, message.digest, len(message.chunks), message.chunks[:1], 1)
-        command = CreateJob(admit, job, _size_bytes(message), message.framework_id)
+        command = CreateJob(admit, job, _size_bytes(message))
         self.registry.propose(ctx, _subject(request, message), command, request)
 
     def _refusal(self, request: Request, message: SubmitJob) -> tuple[str, str] | None:
@@ -70,19 +69,8 @@ class Jobs:
         subject = _subject(request, message)
         if problem := self.frameworks.admission_error(subject, request.principal, message.info, message.operation_id):
             return "unauthorized", problem
-        adopted = self.cluster.frameworks.get(message.framework_id)
-        if adopted is not None and adopted.connected and adopted.job is None:
-            return "invalid", f"Framework {message.framework_id} is connected; stop its scheduler first"
-        is_own = adopted is not None and adopted.info.principal == request.principal
-        if (
-            adopted
-            and is_own
-            and (problem := self.cluster.access.lost_role_error(request.principal, adopted.info.roles))
-        ):
-            return "unauthorized", problem
-        no_room = self.frameworks.room_error(subject, request.principal, message.operation_id)
-        if adopted is None and no_room:
-            return "full", no_room
+        if problem := self.frameworks.room_error(subject, request.principal, message.operation_id):
+            return "full", problem
         if problem := self.pools.room_error(request.principal, message.kind, self._pending_jobs()):
             return "full", problem
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:
@@ -122,7 +110,7 @@ class Jobs:
         """Propose the next chunk, or confirm the submission if none is left."""
         job = record.job
         if job is None or job.is_complete or record.removed:
-            is_own = message.framework_id or record.operation_id == message.operation_id
+            is_own = record.operation_id == message.operation_id
             data = record.framework_id.encode()
             ctx.send(request.sender, OperationResult(message.operation_id, True, "" if is_own else "exists", data=data))
         elif job.submitted_chunks != len(message.chunks):

@@ -39,8 +39,8 @@ def make_scheduler(
     if submission.kind != "batch":
         return (other_kinds or {})[submission.kind](submission.spec)
     spec = batch_spec(submission.spec)
-    if spec.saves_output:
-        raise InvalidInput("task.stdout, task.stderr: a batch that the cluster runs saves no files; leave them out")
+    if spec.saves_output and not spec.output_marker:
+        raise InvalidInput("task.stdout, task.stderr: need the directories that `mesos-actor submit` prepares; use it")
     return Batch(spec)
 
 

@@ -11,7 +11,7 @@ import msgspec
 from ....actors.framework import Framework
 from ....actors.framework_parts.driver import MAX_KEPT_BYTES, USER_KEY
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import FrameworkId, OperationId
+from ....protocol.ids import OperationId
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
 from ....protocol.messages.values import FrameworkInfo
 from .log import chunks_of
@@ -35,13 +35,9 @@ class Submission(msgspec.Struct, frozen=True):
         timeout_ms = max(own.failover_timeout_ms, MIN_FAILOVER_TIMEOUT_MS)
         return msgspec.structs.replace(own, labels=own.labels | self.labels, failover_timeout_ms=timeout_ms)
 
-    def message(
-        self, operation_id: str, scheduler: Framework, framework_id: str = "", kept: Mapping[str, bytes] | None = None
-    ) -> SubmitJob:
-        """Return the request that creates the job. `framework_id` and `kept` are the id and records of a framework that
-        becomes the job. Raises InvalidInput if the job is too large."""
-        records = {USER_KEY + key: data for key, data in (kept or {}).items()}
-        chunks = chunks_of({SUBMISSION: msgspec.json.encode(self), **records})
+    def message(self, operation_id: str, scheduler: Framework) -> SubmitJob:
+        """Return the request that creates the job. Raises InvalidInput if the job is too large."""
+        chunks = chunks_of({SUBMISSION: msgspec.json.encode(self)})
         if len(chunks) > MAX_SUBMITTED_CHUNKS:
             raise InvalidInput(
                 f"{self.kind} {scheduler.name}: has {sum(map(len, chunks))} bytes with its files, and at most "
@@ -49,7 +45,7 @@ class Submission(msgspec.Struct, frozen=True):
             )
         digest = hashlib.blake2b(b"".join(chunks), digest_size=16).hexdigest()
         info = self.info(scheduler.info())
-        return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, FrameworkId(framework_id))
+        return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest)
 
 
 def check_record_size(size_bytes: int) -> None:

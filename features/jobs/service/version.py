@@ -13,7 +13,7 @@ from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.discovery import Discovery, NamedPort
 from ....protocol.messages.values import Offer, Task
 from ....protocol.resources.bundle import Resources
-from ..batch.state import INDEX
+from ..batch.order import INDEX
 from ..placement import fill
 from ..specs.jobs import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION

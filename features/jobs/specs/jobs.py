@@ -23,7 +23,7 @@ from ....protocol.resources.text import shown
 from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
-from ..batch.output_names import OF_EACH_GROUP, is_shared, pattern_error
+from ..batch.output_names import DISCARD, OF_EACH_GROUP, is_shared, pattern_error
 from .check_table import CheckTable, HealthCheckTable
 from .checks import (
     MAX_INSTANCES,
@@ -73,8 +73,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     time_limit: Amount = 0
     """An instance that runs longer fails; 0: no limit."""
     stdout: str = ""
-    """The file for standard output, on the submitting host: `out/%a.txt`, where %a is the index. See output_names.py
-    for more placeholders. By default the output stays on the agent."""
+    """The file for standard output, as the submitting host sees it: `out/%a.txt`, where %a is the index. See
+    docs/run.md for more placeholders, and for who writes it. By default the output stays on the agent."""
     stderr: str = ""
     """Like `stdout`, for standard error."""
     revocable: bool | Literal["cpus"] = False
@@ -170,6 +170,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
     failover_timeout: Amount = "1h"
     """How long running tasks wait for a scheduler that died."""
+    output_marker: str = ""
+    """Set by `submit`: the subdirectory by which tasks recognize the directories of `stdout` and `stderr`."""
 
     def check(self) -> None:
         """Raise InvalidInput for the first invalid field."""
@@ -178,6 +180,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         _check_priority(self.priority)
         duration_ms(self.failover_timeout, "failover_timeout")
         self.others()
+        if self.output_marker and (problem := id_error(self.output_marker)):
+            raise InvalidInput(f"output_marker: {problem}; leave it out")
         if not 1 <= len(self.task) <= MAX_GROUPS:
             raise InvalidInput(f"task: a batch has from 1 to {MAX_GROUPS} groups of tasks, this one {len(self.task)}")
         names = [group.name for group in self.task]
@@ -218,7 +222,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     @property
     def saves_output(self) -> bool:
         """Whether a group names an output file on the submitting host."""
-        return any(group.stdout or group.stderr for group in self.task)
+        return any({group.stdout, group.stderr} - {"", DISCARD} for group in self.task)
 
     def others(self) -> tuple[Dependency, ...]:
         """The batches that must have ended first, by their frameworks' ids. Raises InvalidInput."""

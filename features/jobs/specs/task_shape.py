@@ -106,11 +106,14 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """The host's ports that it publishes by number. Raises InvalidInput."""
         return () if self.container is None else self.container.fixed_ports("container.publish")
 
+    def held_ports(self, resources: Resources) -> tuple[int, ...]:
+        """The values of PORT0, PORT1, ... for a task with `resources`."""
+        return tuple(port for port in port_numbers(resources) if port not in self.fixed_ports()) if self.ports else ()
+
     def port_command(self, command: Command, resources: Resources) -> tuple[Command, tuple[int, ...]]:
         """For a task with `resources`, return (`command` with its published ports and PORT0, PORT1, ... set, the
         numbers of those ports)."""
-        fixed = self.fixed_ports()
-        held = tuple(number for number in port_numbers(resources) if number not in fixed) if self.ports else ()
+        held = self.held_ports(resources)
         env = {**command.env, **{f"PORT{number}": str(port) for number, port in enumerate(held)}}
         command = msgspec.structs.replace(command, env=env)
         return command if self.container is None else self.container.at(command, held), held

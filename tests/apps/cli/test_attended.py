@@ -1,67 +1,244 @@
-"""`mesos-actor run` in a simulated cluster: how it ends, beside what its task says."""
+"""`mesos-actor run` in a simulated cluster: its rules for attempts, its output, and how it ends."""
 
 from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.submission.attended import AttendedBatch, _verdict
+from mesos_actor.apps.cli.submission.attended import Foreground
+from mesos_actor.features.commands import instances
+from mesos_actor.features.commands.instances import INTERRUPT, MAX_FOLLOWED
+from mesos_actor.features.jobs.batch.order import INDEX
 from mesos_actor.features.jobs.specs.jobs import ITEM, batch_spec
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.clients import Instruct, KillByOperator
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
+from mesos_actor.protocol.messages.scheduler import Accept, Posted
 from mesos_actor.simulation.world.containers import Run
-from mesos_actor.testing import cluster
+from mesos_actor.testing import Chances, SeededPlan, cluster
+
+Capture = pytest.CaptureFixture[str]
+LONG = Run(duration_us=500_000_000)
+
+
+class Bench:
+    """A run of the group `t` with these fields, whose tasks do what `runs` says."""
+
+    def __init__(
+        self, runs: Callable[[LaunchContainer], Run], agents: int = 1, plan: Any = None, **fields: Any
+    ) -> None:
+        self.run = Foreground(batch_spec({"name": "b", "task": [{"name": "t", "command": ["x"], **fields}]}), 60)
+        self.run.failover_timeout_s = 600
+        self.sim = cluster(agents=agents, runs=runs, plan=plan)
+        self.host = self.sim.add_framework(lambda: self.run)
+
+    def running(self) -> int:
+        return sum(len(agent.running()) for agent in self.sim.agents)
+
+    def until_running(self, count: int = 1) -> None:
+        self.sim.until(lambda: self.running() == count, 60)
+        self.sim.run(1)
+
+    def launches(self) -> int:
+        return sum(agent.survivors.launches for agent in self.sim.agents)
+
+    def interrupt(self) -> None:
+        self.run.post(INTERRUPT)
+        self.host.host.post("framework", Posted())
+
+    def status(self) -> int:
+        self.sim.until(lambda: self.host.ended or self.run._over, 900)
+        self.run.output.finish()
+        return self.run.exit_status()
+
+
+def index_of(launch: LaunchContainer) -> int:
+    return int(launch.command.env[INDEX])
+
+
+def attempt_of(launch: LaunchContainer) -> int:
+    _, _, *attempt, _ = launch.container_id.split(".")
+    return int([*attempt, "0"][0])
+
+
+# -- output
 
 
 @pytest.mark.parametrize(
     ("dropped_bytes", "limit", "status"), [(0, "", Exit.DONE), (4, "", Exit.OUTPUT_LOST), (4, "1MiB:2", Exit.DONE)]
 )
 def test_a_hole_in_the_output_is_no_success_unless_it_was_asked_for(
-    dropped_bytes: int, limit: str, status: Exit, capfd: pytest.CaptureFixture[str]
+    dropped_bytes: int, limit: str, status: Exit, capfd: Capture
 ) -> None:
     """Or `run -- dump > backup && rm data` would lose what the backup lacks."""
-    spec = batch_spec({"name": "b", "task": [{"name": "t", "command": ["dump"], "output": limit}]})
-    batch = AttendedBatch(spec, lambda task_id, path, data: None, None, 60, lambda: None)
-    sim = cluster(agents=1, runs=lambda launch: Run(stdout=b"old new", dropped_bytes=dropped_bytes))
-    mine = sim.add_framework(lambda: batch)
-    sim.until(lambda: mine.ended, 60)
+    assert Bench(lambda _: Run(stdout=b"old new", dropped_bytes=dropped_bytes), output=limit).status() == status
 
-    assert _verdict(batch) == status
-    assert ("t.0" in capfd.readouterr().err.partition("\n")[2]) == bool(dropped_bytes)
+    written = capfd.readouterr()
+    assert written.out == "old new"[dropped_bytes:]
+    assert ("t.0" in written.err.partition("\n")[2]) == bool(dropped_bytes)
 
 
-def test_output_that_went_with_its_agent_is_no_success() -> None:
-    spec = batch_spec({"name": "b", "task": [{"name": "t", "command": ["dump"]}]})
-    batch = AttendedBatch(spec, lambda task_id, path, data: None, None, 60, lambda: None)
-    sim = cluster(agents=1, runs=lambda launch: Run(duration_us=5_000_000, stdout=b"all"))
-    mine = sim.add_framework(lambda: batch)
-    sim.until(lambda: bool(batch.ended), 60)
-    sim.agents[0].crash()
-    sim.until(lambda: mine.ended, 600)
+@pytest.mark.parametrize("seed", range(3))
+def test_every_byte_comes_once_over_bad_links(seed: int, capfd: Capture) -> None:
+    data = "".join(f"{number}\n" for number in range(150_000))
+    plan = SeededPlan(seed, Chances(drop=0.05, double=0.2, delay=0.2))
 
-    assert (batch.state.outcome, _verdict(batch)) == ("finished", Exit.OUTPUT_LOST)
+    assert Bench(lambda _: Run(duration_us=3_000_000, stdout=data.encode()), plan=plan).status() == 0
+    assert capfd.readouterr().out == data
 
 
-def test_a_file_that_cannot_be_written_is_no_success(capfd: pytest.CaptureFixture[str]) -> None:
-    spec = batch_spec({"name": "b", "task": [{"name": "t", "command": ["dump"], "stdout": "/dev/full"}]})
-    batch = AttendedBatch(spec, lambda task_id, path, data: None, None, 60, lambda: None)
-    sim = cluster(agents=1, runs=lambda launch: Run(stdout=b"all"))
-    mine = sim.add_framework(lambda: batch)
-    sim.until(lambda: mine.ended, 60)
+def test_output_that_the_task_truncates_is_followed_from_its_new_start(capfd: Capture) -> None:
+    bench = Bench(lambda _: Run(duration_us=9_000_000, stdout=b"a long warning\n"))
+    bench.until_running()
+    (files,) = bench.sim.agents[0].survivors.files.values()
+    files["stdout"] = b"fatal\n"
 
-    assert (batch.state.outcome, _verdict(batch)) == ("finished", Exit.OUTPUT_LOST)
-    assert "/dev/full: No space left on device" in capfd.readouterr().err
+    assert bench.status() == 0
+    written = capfd.readouterr()
+    assert written.out == "a long warning\nfatal\n" and "t.0 has truncated its stdout" in written.err
 
 
-def test_what_has_not_finished_is_named_with_its_item(capfd: pytest.CaptureFixture[str]) -> None:
-    group = {"name": "t", "command": ["x"], "each": ["a", "b c", "d", "e"], "max_failures": 9}
-    batch = AttendedBatch(
-        batch_spec({"name": "b", "task": [group]}), lambda task_id, path, data: None, None, 60, lambda: None
+def test_output_that_went_with_its_agent_is_no_success(capfd: Capture) -> None:
+    bench = Bench(lambda _: Run(duration_us=5_000_000, stdout=b"all"))
+    bench.sim.until(lambda: not bench.run.unfinished, 60)
+    bench.sim.agents[0].crash()
+
+    assert (bench.status(), bench.run.outcome) == (Exit.OUTPUT_LOST, "finished")
+    assert "the rest of t.0's stdout cannot be read from its agent" in capfd.readouterr().err
+
+
+def test_the_output_of_a_task_that_never_ran_is_not_missed(capfd: Capture) -> None:
+    bench = Bench(lambda _: LONG)
+    bench.sim.faults.launch("agent0", nth=0, fate="fail")
+
+    assert bench.status() == Exit.NO_STATUS
+    assert "cannot be read" not in capfd.readouterr().err
+
+
+def test_a_file_that_cannot_be_written_is_no_success_and_is_told_once(capfd: Capture) -> None:
+    assert Bench(lambda _: Run(stdout=bytes(600_000)), stdout="/dev/full").status() == Exit.OUTPUT_LOST
+    assert capfd.readouterr().err.count("/dev/full: No space left on device") == 1
+
+
+@pytest.mark.parametrize("count", [2, MAX_FOLLOWED + 1])
+def test_a_file_has_the_last_attempts_output_alone(count: int, tmp_path: Path) -> None:
+    def runs(launch: LaunchContainer) -> Run:
+        return Run(stdout=f"{index_of(launch)} {attempt_of(launch)}".encode(), exit_status=1 - attempt_of(launch))
+
+    assert Bench(runs, instances=count, cpus=0.1, retries=1, stdout=f"{tmp_path}/out/%a").status() == 0
+    assert {path.name: path.read_text() for path in (tmp_path / "out").iterdir()} == {
+        str(index): f"{index} 1" for index in range(count)
+    }
+
+
+# -- attempts
+
+
+def test_a_task_whose_agent_is_lost_runs_elsewhere_and_its_old_output_is_not_missed(capfd: Capture) -> None:
+    bench = Bench(lambda _: Run(duration_us=9_000_000), agents=2)
+    bench.until_running()
+    next(agent for agent in bench.sim.agents if agent.running()).crash()
+
+    assert bench.status() == 0
+    assert "t.0 is lost, UNREACHABLE; it is run again elsewhere" in capfd.readouterr().err
+
+
+def test_a_task_that_takes_its_agents_with_it_is_given_up(capfd: Capture) -> None:
+    bench = Bench(lambda _: LONG, agents=2, max_agent_losses=1)
+    bench.until_running()
+    next(agent for agent in bench.sim.agents if agent.running()).crash()
+
+    assert (bench.status(), bench.launches()) == (Exit.NO_STATUS, 1)
+    assert "t.0 is not launched again" in capfd.readouterr().err
+
+
+def test_a_drain_uses_no_retry_but_a_kill_by_a_person_ends_the_run() -> None:
+    bench = Bench(lambda _: LONG, agents=2)
+    bench.until_running()
+    first, second = sorted(bench.sim.agents, key=lambda agent: not agent.running())
+    bench.sim.clients.ask(lambda operation_id: CordonAgent(operation_id, first.agent_id, "", Drain(0)))
+    bench.sim.until(lambda: bool(second.running()), 60)
+    bench.sim.clients.ask(lambda operation_id: KillByOperator(operation_id, TaskId("t.0.1")))
+
+    assert (bench.status(), bench.launches()) == (128 + 15, 2)
+
+
+def test_what_has_not_finished_is_named_with_its_item(capfd: Capture) -> None:
+    each = ["a", "b c", "d", "e"]
+
+    assert (
+        Bench(lambda one: Run(exit_status=3 * (one.command.env[ITEM] == "b c")), each=each, max_failures=9).status()
+        == 3
     )
-    sim = cluster(agents=1, runs=lambda launch: Run(exit_status=3 * (launch.command.env[ITEM] == "b c")))
-    mine = sim.add_framework(lambda: batch)
-    sim.until(lambda: mine.ended, 60)
-
-    assert _verdict(batch) == 3
     assert capfd.readouterr().err.splitlines()[-2:] == [
         "mesos-actor: 1 of 4 instances have not finished; to run only these, add: --indexes 1",
         "mesos-actor: t.1 ('b c') FAILED: Command exited with status 3",
     ]
+
+
+def test_max_running_holds_and_one_failure_too_many_ends_the_rest() -> None:
+    bench = Bench(lambda _: Run(duration_us=1_000_000, exit_status=4), instances=9, max_running=1, max_failures=2)
+
+    assert (bench.status(), bench.launches()) == (4, 3)
+    assert bench.run.outcome == "failed: t[0] FAILED: Command exited with status 4; 3 instances failed"
+
+
+def test_short_instances_are_queued_on_the_agent_and_each_runs_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(instances, "MAX_SUBMITTED", 100)
+    bench, accepts = Bench(lambda _: Run(duration_us=1_000), instances=300), list[Any]()
+    bench.sim.world.listen(Accept, lambda _host, message: accepts.append(message))
+
+    assert (bench.status(), bench.launches(), bench.run.unfinished) == (0, 300, set())
+    assert any(task.queued for accept in accepts for launch in accept.operations for task in launch.tasks)
+
+
+@pytest.mark.parametrize(("retries", "status", "launches"), [(0, 3, 3), (1, 0, 5)])
+def test_the_unfinished_part_of_a_gang_runs_again_together(retries: int, status: int, launches: int) -> None:
+    def runs(launch: LaunchContainer) -> Run:
+        first = [Run(), Run(duration_us=2_000_000, exit_status=3), LONG]
+        return Run() if attempt_of(launch) else first[index_of(launch)]
+
+    bench = Bench(runs, instances=3, gang=True, retries=retries)
+
+    assert (bench.status(), bench.launches()) == (status, launches)
+
+
+def test_instances_that_are_cancelled_count_as_done() -> None:
+    bench = Bench(lambda _: LONG, instances=2, max_running=1)
+    bench.until_running()
+    for task in ("t.1", "t.0"):
+        data = json.dumps({"do": "cancel", "task": task}).encode()
+        bench.sim.clients.ask(lambda operation_id, data=data: Instruct(operation_id, bench.run.framework_id, data))  # type: ignore[misc]
+        bench.sim.run(1)
+
+    assert (bench.status(), bench.launches()) == (0, 1)
+
+
+# -- interruptions
+
+
+@pytest.mark.parametrize("times", [1, 2])
+def test_an_interrupt_kills_first_and_leaves_at_the_second(times: int) -> None:
+    bench = Bench(lambda _: Run(duration_us=500_000_000, ignores_term=True), kill_grace="20s")
+    bench.until_running()
+    for _ in range(times):
+        bench.interrupt()
+
+    assert (bench.status(), bench.run.outcome, bench.run.left) == (Exit.INTERRUPTED, "failed: interrupted", [])
+    assert bench.running() == times - 1
+
+
+def test_one_interrupt_ends_a_run_whose_master_stays_away(capfd: Capture) -> None:
+    bench = Bench(lambda _: LONG)
+    bench.until_running()
+    bench.sim.masters[0].crash()
+    bench.interrupt()
+
+    assert bench.status() == Exit.INTERRUPTED
+    assert "interrupted while no master answers: t.0 on " in capfd.readouterr().err

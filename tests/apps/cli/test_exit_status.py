@@ -81,7 +81,6 @@ assert ARGUMENTS.keys() <= {*ASKING}
 def test_a_cluster_that_is_away_is_told_apart_from_a_failure(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"value")) if command == "secret set" else sys.stdin)
     for preparation in (["init"], *[["keys", "rotate"]] * (command == "keys retire")):
         with pytest.raises(SystemExit):

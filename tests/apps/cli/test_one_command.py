@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.apps.cli.submission import batches
+from mesos_actor.apps.cli.submission import jobs
 from mesos_actor.apps.cli.submission.one_command import one_command
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
@@ -72,7 +72,7 @@ def test_standard_input_has_commands_or_a_spec(
 ) -> None:
     started: list[Any] = []
     monkeypatch.setattr("sys.stdin", SimpleNamespace(buffer=io.BytesIO(text)))
-    monkeypatch.setattr(batches, "start", lambda cluster, data, *_: started.append(data))
+    monkeypatch.setattr(jobs, "submit", lambda cluster, submission, *_: started.append(submission.spec))
 
     with pytest.raises(SystemExit):
         app.run(["submit", *words, "-"])
@@ -88,7 +88,7 @@ def test_only_some_instances_run() -> None:
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        (["submit"], "give one FILE, or a command after --, or --again ID, or --resume ID"),
+        (["submit"], "give one FILE, or a command after --, or --again ID"),
         (["submit", "a.toml", "b.toml"], "give one FILE"),
         (["submit", "--again", "x", "--", "true"], "give one FILE"),
         (["submit", "a.toml", "--max-running", "3"], "--max-running is for a command after --"),
@@ -98,7 +98,6 @@ def test_only_some_instances_run() -> None:
         ),
         (["submit", "/etc/hostname"], "hostname: cannot be read as TOML or JSON"),
         (["run", "--", "echo 1", "echo 2"], "'echo 1' is one word, and no program's name; leave out the quotes"),
-        (["submit", "--resume", "x", "--after", "y"], "--after: a batch that is taken up again waits as before"),
         (["submit", "--after", "x:same-index", "--", "true"], "same-index is for groups of one batch"),
         (["submit", "--instances", "3", "--indexes", "3", "--", "true"], "submit.indexes: 3 is not within 0-2"),
         (["run", "--each", "--", "true", ":::"], "nothing to run: there is no word after :::"),

@@ -108,7 +108,6 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     def query(*_: Any) -> Sequence[dict[str, Any]]:
         return list(there)
 
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr(Connection, "query", query)
     monkeypatch.setattr(Connection, "order", order)
     monkeypatch.setattr(jobs, "submit", lambda *_: "c-0001")

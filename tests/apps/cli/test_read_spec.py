@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.cli.submission import batches, spec_files
+from mesos_actor.apps.cli.submission import spec_files
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.runtime.connection import Connection
 
 
 @pytest.mark.parametrize(
@@ -71,9 +70,3 @@ def test_a_file_nested_too_deep_is_refused(tmp_path: Path) -> None:
 
     with pytest.raises(InvalidInput, match="cannot be read"):
         spec_files.read_spec(tmp_path / "deep.json")
-
-
-@pytest.mark.parametrize("framework_id", ["no-such", "../../etc", "", ".", "a/b"])
-def test_only_what_was_submitted_here_is_resumed(framework_id: str) -> None:
-    with pytest.raises(InvalidInput, match="nothing with this id was submitted from here"):
-        batches.resume(Connection("", "", False, 1.0), framework_id, is_local=True)

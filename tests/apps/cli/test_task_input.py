@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.cli.submission.task_input import TaskInput
-from mesos_actor.features.jobs.batch.input import InputRead
+from mesos_actor.features.commands.input import InputRead
 
 
 def begun(descriptor: int) -> tuple[TaskInput, queue.Queue[InputRead]]:

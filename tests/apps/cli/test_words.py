@@ -213,7 +213,7 @@ WRONG = [
     (["kill", "--grace", "-3", "t"], "'-3' is not a number of seconds"),
     (["wait", "--for", "long", "x"], "'long' is not a number of seconds"),
     (["run", "--cpus", "0", "--mem", "0", "--", "true"], "a task needs some"),
-    (["submit"], "give one FILE, or a command after --, or --again ID, or --resume ID"),
+    (["submit"], "give one FILE, or a command after --, or --again ID"),
     (["submit", "/no/such/file"], "/no/such/file: No such file or directory"),
     (["service", "scale", "web", "-1"], "-1"),
     (["service", "scale", "web", "many"], "many"),
@@ -242,14 +242,6 @@ WRONG = [
 @pytest.mark.parametrize(("arguments", "words"), WRONG, ids=[ascii(" ".join(words))[1:60] for words, _ in WRONG])
 def test_wrong_words_end_in_one_line(cli, arguments: list[str], words: str) -> None:  # type: ignore[no-untyped-def]
     wrong(cli(*arguments), words)
-
-
-@pytest.mark.parametrize("name", ["no-such-id", "x" * 300])
-def test_what_is_not_there_is_no_wrong_word(cli, name: str) -> None:  # type: ignore[no-untyped-def]
-    ended = cli("submit", "--resume", name)
-
-    assert ended.status == 1, ended
-    assert "nothing with this id was submitted from here" in ended.err
 
 
 SPECS = {

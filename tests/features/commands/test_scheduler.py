@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.commands import runs
-from mesos_actor.features.commands.reads import Chunk, Cursor
+from mesos_actor.features.commands.reads import Cursor
 from mesos_actor.features.commands.results import JobResult, JobState
-from mesos_actor.features.commands.runs import JobRun
+from mesos_actor.features.commands.runs import Chunk, JobRun
 from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kill, Read, Request, Signal
 from mesos_actor.features.jobs.specs.carried_file import CarriedFile
 from mesos_actor.protocol.ids import TaskId

@@ -5,9 +5,13 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import msgspec
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import Actor, Context, handles
+from mesos_actor.features.jobs.hosting.log import chunks_of
 from mesos_actor.features.jobs.hosting.runner import make_scheduler
-from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
 from mesos_actor.protocol.messages.base import Message
@@ -55,9 +59,11 @@ def data_of(answer: OperationResult | Refused) -> str:
     return answer.data.decode()
 
 
-def submission(sim: SimCluster, kind: JobKind, spec: Any, **more: Any) -> SubmitJob:
+def submission(sim: SimCluster, kind: JobKind, spec: Any, padding: dict[str, bytes] | None = None) -> SubmitJob:
+    """`padding`: further keys of the job's log, which take room as a spec's files do."""
     job = Submission(kind, spec)
-    return job.message(f"submit-{len(sim.world.hosts)}", make_scheduler(CronSchedule, job), **more)
+    message = job.message(f"submit-{len(sim.world.hosts)}", make_scheduler(CronSchedule, job))
+    return replace(message, chunks=chunks_of({SUBMISSION: msgspec.json.encode(job), **(padding or {})}))
 
 
 def submit(sim: SimCluster, kind: JobKind, spec: Any, principal: str = "ann", **more: Any) -> FrameworkId:

@@ -166,14 +166,10 @@ def test_a_cancelled_drain_leaves_the_copies_in_place() -> None:
     assert (fewest(sim, 20), sim.agents[0].survivors.launches, service.framework.state.moving) == (4, 4, {})
 
 
-class Attended(Batch):
-    killed_fails = True
-
-
-@pytest.mark.parametrize(("kind", "deadline_ms", "launches"), [(Batch, 0, 12), (Attended, 0, 12), (Batch, 30_000, 8)])
-def test_a_drain_uses_no_retry_of_a_batch(kind: type[Batch], deadline_ms: int, launches: int) -> None:
+@pytest.mark.parametrize(("deadline_ms", "launches"), [(0, 12), (30_000, 8)])
+def test_a_drain_uses_no_retry_of_a_batch(deadline_ms: int, launches: int) -> None:
     sim = start()
-    batch = submit(sim, kind, instances=8, retries=0)
+    batch = submit(sim, Batch, instances=8, retries=0)
 
     drain(sim, deadline_ms=deadline_ms, mark_gone=True)
     sim.until(lambda: batch.ended, 100)

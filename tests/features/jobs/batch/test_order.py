@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.features.jobs.batch.scheduler import instance_to_cancel
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 from tests.features.jobs.batch.test_state import ids, offer, state, status
@@ -34,6 +38,13 @@ def play(batch: BatchState, **ends: TaskState) -> list[str]:
             end = ends.get(task.task_id.replace(".", "_"), ends.get(task.task_id.partition(".")[0], FINISHED))
             batch.note(status(task, end, "status 1"))
     return begun
+
+
+def find(batch: BatchState, task_id: str) -> tuple[str, int]:
+    data = json.dumps({"do": "cancel", "task": task_id}).encode()
+    return instance_to_cancel(
+        Instruction(operation_id=OperationId("o"), reply_to=Address(""), data=data), batch.spec.task, batch.running
+    )
 
 
 def test_no_more_run_at_once_than_asked() -> None:
@@ -157,7 +168,7 @@ def test_what_is_ended_for_good_is_not_run_again_and_fails_nothing() -> None:
     tasks = place(batch)
 
     for task_id in ("a.0", "a.3"):  # one runs, one waits
-        batch.cancel(batch.find(task_id))
+        batch.cancel(find(batch, task_id))
     assert batch.unwanted == ["a.0"] and not batch.waiting()
     batch = state(*groups, kept=dict(batch.take_changes()))
     assert batch.unwanted == ["a.0"] and not batch.waiting()
@@ -173,7 +184,7 @@ def test_a_task_is_ended_for_good_between_two_attempts() -> None:
     (task,) = place(batch)
     batch.note(status(task, FAILED))
 
-    batch.cancel(batch.find("a.0"))
+    batch.cancel(find(batch, "a.0"))
 
     assert (batch.outcome, place(batch)) == ("finished", [])
 
@@ -182,9 +193,9 @@ def test_a_task_is_ended_for_good_between_two_attempts() -> None:
 def test_a_task_of_nobody_is_not_found(task_id: str) -> None:
     batch = state({"name": "a"})
 
-    assert batch.find("a.0.7") == ("a", 0)
+    assert find(batch, "a.0.7") == ("a", 0)
     with pytest.raises(InvalidInput, match="its tasks are called GROUP"):
-        batch.find(task_id)
+        find(batch, task_id)
 
 
 def test_only_what_was_chosen_runs() -> None:

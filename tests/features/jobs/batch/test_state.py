@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.batch import state as batch_state
-from mesos_actor.features.jobs.batch.state import INDEX, MAX_LOSSES, BatchState
+from mesos_actor.features.jobs.batch.order import INDEX
+from mesos_actor.features.jobs.batch.state import MAX_LOSSES, BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status, Task
@@ -134,17 +135,12 @@ def test_a_task_whose_end_nobody_saw_is_tried_again_without_counting() -> None:
     assert "2 agents in a row were lost while they ran it" in batch.outcome
 
 
-def test_what_somebody_else_kills_is_run_again_without_counting_unless_a_person_waits_for_it() -> None:
+def test_what_somebody_else_kills_is_run_again_without_counting() -> None:
     batch = state({"name": "t"})
     for _ in range(MAX_LOSSES + 1):
         (task,) = batch.place(offer())
         assert batch.note(status(task, TaskState.KILLED))
     assert not batch.outcome and batch.waiting()
-
-    awaited = BatchState(batch.spec, killed_fails=True)
-    (task,) = awaited.place(offer())
-    awaited.note(status(task, TaskState.KILLED, "by hand"))
-    assert awaited.outcome == "failed: t[0] KILLED: by hand"
 
 
 def test_what_a_batch_that_is_over_has_killed_stays_dead() -> None:
@@ -163,11 +159,10 @@ def test_a_batch_names_the_update_that_failed_it_not_the_first_nor_the_last() ->
     batch.note(status(first, TaskState.FAILED, "tried again"))
     (again,) = batch.place(offer())
 
-    batch.note(fatal := status(again, TaskState.FAILED, "once too often"))
+    batch.note(status(again, TaskState.FAILED, "once too often"))
     batch.note(status(second, TaskState.FAILED))
     batch.note(status(third, TaskState.KILLED))
 
-    assert batch.failed_by == fatal
     assert batch.outcome == "failed: t[0] FAILED: once too often"
 
 

@@ -9,11 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.features.jobs.batch.state import INDEX
+from mesos_actor.features.jobs.batch.order import INDEX
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
-from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, PollJobs, ReadJob, WriteJob
@@ -141,7 +139,6 @@ def test_a_job_belongs_to_its_submitter_and_only_its_scheduler_acts_for_it() -> 
     for principal, request in (
         ("bob", ReadJob(OPERATION, job)),
         ("bob", again),
-        ("bob", replace(again, framework_id=job)),
         ("executor:c", submission(sim, "batch", batch())),
         ("ann", WriteJob(OPERATION, job, 2, b"x")),
         ("ann", PollJobs("guess")),
@@ -167,22 +164,22 @@ def test_a_malformed_job_is_explained_and_hurts_no_other() -> None:
 def test_space_is_limited_per_principal_and_freed_when_a_batch_finishes() -> None:
     registry = NodeSettings(compact_bytes=MAX_CHUNK_BYTES, snapshot_step_bytes=MAX_CHUNK_BYTES // 2)
     sim = cluster(agents=1, master={"max_registry_bytes_per_principal": 2 << 20}, registry=registry)
-    job = submit(sim, "batch", batch(), kept=LARGE)
+    job = submit(sim, "batch", batch(), padding=LARGE)
     replica = sim.masters[0].replica
     sim.run(0.5)  # for the steps of the snapshot
     records = replica.machine.state.records()
 
     assert replica.applied_bytes < MAX_CHUNK_BYTES
     assert decode_backup(encode_backup(records, 1, 1, 1)).records == records
-    assert "max_registry_bytes_per_principal" in ask(sim, submission(sim, "batch", batch(), kept=LARGE)).text
-    submit(sim, "batch", batch(), "bob", kept=LARGE)
+    assert "max_registry_bytes_per_principal" in ask(sim, submission(sim, "batch", batch(), padding=LARGE)).text
+    submit(sim, "batch", batch(), "bob", padding=LARGE)
     assert outcome(sim, job) == "finished"
-    submit(sim, "batch", batch(), kept=LARGE)
+    submit(sim, "batch", batch(), padding=LARGE)
 
 
 def test_a_large_submission_continues_after_a_failover() -> None:
     sim = cluster(agents=1)
-    request = submission(sim, "batch", batch(), kept=LARGE)
+    request = submission(sim, "batch", batch(), padding=LARGE)
     sim.clients.ask(lambda _: None if sim.master.incarnation > 1 else request)
     sim.until(lambda: bool(sim.leader.cluster.frameworks))
     ((job, entry),) = sim.leader.cluster.frameworks.items()
@@ -192,20 +189,6 @@ def test_a_large_submission_continues_after_a_failover() -> None:
 
     assert data_of(ask(sim, request, "cluster")) == job
     assert outcome(sim, job) == "finished"
-
-
-def test_a_service_moves_into_the_cluster_with_its_copies() -> None:
-    sim = cluster(agents=1)
-    local = sim.add_framework(lambda: Service(service_spec(SERVICE)), principal="ann")
-    sim.run(3)
-    job, before = local.framework_id, copies(sim, local.framework_id)
-    request = submission(sim, "service", SERVICE, framework_id=job, kept=local.framework.kept)
-    assert "stop its scheduler first" in ask(sim, request).text
-    local.host.stop()
-    sim.run(1)
-
-    assert data_of(ask(sim, request)) == job
-    assert copies(sim, job) == before
 
 
 def test_a_log_is_compacted_and_still_restores_the_state() -> None:
@@ -229,7 +212,7 @@ def test_replay_skips_an_unfinished_transaction() -> None:
 def test_a_job_that_fills_most_of_its_space_survives_compactions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesos_actor.features.jobs.hosting.log.MAX_CHUNKS", 8)
     sim = cluster(agents=1, master={"max_registry_bytes_per_principal": 3 * MAX_CHUNK_BYTES})
-    job = submit(sim, "service", SERVICE, kept=LARGE)
+    job = submit(sim, "service", SERVICE, padding=LARGE)
     for number in range(8):
         instruct(sim, job, "apply", spec=SERVICE | {"labels": {"number": str(number)}})
     processes(sim)[0].crash()

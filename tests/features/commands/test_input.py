@@ -1,4 +1,4 @@
-"""Input of a batch: whole, once and in order, whatever messages and agents do; and honest where it cannot be
+"""Input of `run`: whole, once and in order, whatever messages and agents do; and honest where it cannot be
 repeated."""
 
 from __future__ import annotations
@@ -9,8 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.actors.agent_parts.client_requests import ClientRequests
-from mesos_actor.features.jobs.batch.input import PIECE_BYTES, REPEATABLE_BYTES, FedBatch, InputRead, Window
+from mesos_actor.features.commands.input import PIECE_BYTES, REPEATABLE_BYTES, InputRead, Window
+from mesos_actor.features.commands.instances import InstanceScheduler
+from mesos_actor.features.commands.runs import Attempt, Chunk
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.containers import FileData, WriteFile
@@ -22,25 +23,25 @@ from mesos_actor.testing import Chances, SeededPlan, cluster
 SPEC = batch_spec({"name": "b", "task": [{"name": "t", "command": ["cat"], "cpus": 4}]})
 
 
-def saved_nowhere(name: str, data: bytes, new: bool) -> None:
-    raise AssertionError(name)
-
-
 class Source:
     """An input, and a batch that is fed with it."""
 
-    def __init__(self, data: bytes, repeatable: bool) -> None:
+    def __init__(self, data: bytes, repeatable: bool, typed: bool = False) -> None:
         self.data = data
         self.output: dict[TaskId, bytes] = {}
-        self.lost: list[str] = []
-        self.batch = _Fed(self, repeatable)
+        self.told: list[str] = []
+        self.batch = _Fed(SPEC, self.told.append)
+        self.batch.output = self.output
+        self.batch.feed(lambda offset: self.read(offset), repeatable, typed)
+        assert self.batch.feeder is not None
+        self.feeder = self.batch.feeder
         self.read_to_bytes = 0
         #: What is read from there on comes when it is let go.
         self.held_from_bytes = len(data) + 1
         self.held: list[InputRead] = []
 
     def read(self, offset_bytes: int) -> None:
-        assert self.batch.window.repeatable or offset_bytes == self.read_to_bytes, "a pipe is read once"
+        assert self.feeder.window.repeatable or offset_bytes == self.read_to_bytes, "a pipe is read once"
         piece = self.data[offset_bytes : offset_bytes + 100_000]
         self.read_to_bytes = offset_bytes + len(piece)
         if offset_bytes >= self.held_from_bytes:
@@ -48,17 +49,18 @@ class Source:
         else:
             self.batch.post(InputRead(offset_bytes, piece))
 
-    def emit(self, task_id: TaskId, path: str, data: bytes) -> None:
-        self.output[task_id] = self.output.get(task_id, b"") + data
+    @property
+    def lost(self) -> list[str]:
+        return [text.partition(" is given up: ")[2] for text in self.told if " is given up: " in text]
 
 
-class _Fed(FedBatch):
-    def __init__(self, source: Source, repeatable: bool) -> None:
-        super().__init__(SPEC, source.emit, saved_nowhere, source.read, repeatable)
-        self.lost = source.lost
+class _Fed(InstanceScheduler):
+    output: dict[TaskId, bytes]
 
-    def on_input_lost(self, status: Status, text: str) -> None:
-        self.lost.append(text)
+    def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        task_id = attempt.location.task_id
+        if chunk.data:
+            self.output[task_id] = self.output.get(task_id, b"") + chunk.data
 
 
 def numbered(size: int) -> bytes:
@@ -72,7 +74,7 @@ def test_it_arrives_whole_over_bad_links_and_restarts_of_the_agent(seed: int) ->
     source = Source(numbered(600_000), repeatable=False)
     sim = cluster(agents=1, seed=seed, plan=SeededPlan(seed, Chances(drop=0.03, double=0.05, delay=0.2)))
     mine = sim.add_framework(lambda: source.batch)
-    sim.until(lambda: source.batch.taken_bytes > 0, 300)
+    sim.until(lambda: source.feeder.taken_bytes > 0, 300)
     sim.agents[0].crash()
     sim.agents[0].start()
     sim.until(lambda: mine.ended, 600)
@@ -94,7 +96,7 @@ def test_a_pipe_that_takes_a_piece_twice_would_be_noticed(monkeypatch: pytest.Mo
     sim.add_framework(lambda: source.batch)
     sim.run(120)
 
-    assert b"".join(source.output.values())[: len(source.data)] != source.data
+    assert len(b"".join(source.output.values())) > len(source.data)
 
 
 @pytest.mark.slow
@@ -107,12 +109,12 @@ def test_a_lost_agent_with_part_of_the_input(size: int, repeatable: bool, again:
     source = Source(numbered(size), repeatable)
     sim = cluster(agents=2, seed=3)
     mine = sim.add_framework(lambda: source.batch)
-    sim.until(lambda: source.batch.taken_bytes > size * 3 // 4, 60)
-    assert source.batch.fed is not None
-    next(agent for agent in sim.agents if agent.agent_id == source.batch.fed.agent_id).crash()
+    sim.until(lambda: source.feeder.taken_bytes > size * 3 // 4, 60)
+    assert source.feeder.attempt is not None
+    next(agent for agent in sim.agents if agent.agent_id == source.feeder.attempt.location.agent_id).crash()
     sim.until(lambda: mine.ended, 900)
 
-    assert (source.batch.state.outcome == "finished") == again
+    assert (source.batch.outcome == "finished") == again
     assert [text.partition(" bytes")[2][:40] for text in source.lost] == (
         [] if again else [" of its standard input were read and cannot be read again"[:40]]
     )
@@ -128,14 +130,14 @@ def test_what_comes_between_two_attempts_is_added_to_what_came_before() -> None:
     sim = cluster(agents=2, seed=3)
     mine = sim.add_framework(lambda: source.batch)
     sim.until(lambda: bool(source.held), 60)
-    assert source.batch.fed is not None
-    next(agent for agent in sim.agents if agent.agent_id == source.batch.fed.agent_id).crash()
-    sim.until(lambda: source.batch.fed is None, 900)
+    assert source.feeder.attempt is not None
+    next(agent for agent in sim.agents if agent.agent_id == source.feeder.attempt.location.agent_id).crash()
+    sim.until(lambda: source.feeder.attempt is None, 900)
     source.held_from_bytes = len(source.data) + 1
     source.batch.post(source.held.pop())
     sim.until(lambda: mine.ended, 900)
 
-    assert (source.batch.state.outcome, source.lost) == ("finished", [])
+    assert (source.batch.outcome, source.lost) == ("finished", [])
     assert list(source.output.values())[-1] == source.data
 
 
@@ -145,23 +147,7 @@ def test_a_task_that_does_not_read_its_input_is_not_waited_for() -> None:
     mine = sim.add_framework(lambda: source.batch)
     sim.until(lambda: mine.ended, 60)
 
-    assert source.batch.state.outcome == "finished"
-
-
-@pytest.mark.parametrize(("given", "outcome"), [(b"x", "failed: t.0: its agent does not answer"), (None, "finished")])
-def test_an_agent_that_gives_no_input_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, given: bytes | None, outcome: str
-) -> None:
-    """As those of older releases: the command ends well at once, having read nothing. Without input that is right."""
-    monkeypatch.setattr(ClientRequests, "on_write", lambda *_: None)
-    source = Source(given or b"", repeatable=False)
-    if given is None:
-        source.batch.read = lambda offset: None
-    sim = cluster(agents=1, runs=lambda launch: Run(duration_us=1))
-    mine = sim.add_framework(lambda: source.batch)
-    sim.until(lambda: mine.ended, 60)
-
-    assert source.batch.state.outcome.startswith(outcome)
+    assert source.batch.outcome == "finished"
 
 
 @pytest.mark.parametrize(("typed", "outcome"), [(True, "finished"), (False, "failed: t.0: it has none")])
@@ -172,13 +158,12 @@ def test_a_key_hit_by_accident_does_not_end_a_task_that_takes_no_input(
         port._ends.tell(FileData(message.operation_id, 0, 0, error="it has none", closed=True))
 
     monkeypatch.setattr(FakeContainerizer, "_HANDLERS", FakeContainerizer._HANDLERS | {WriteFile: without})
-    source = Source(b"\n", repeatable=False)
-    source.batch.typed = typed
+    source = Source(b"\n", repeatable=False, typed=typed)
     sim = cluster(agents=1, runs=lambda launch: Run(duration_us=9_000_000))
     mine = sim.add_framework(lambda: source.batch)
     sim.until(lambda: mine.ended, 60)
 
-    assert source.batch.state.outcome == outcome
+    assert source.batch.outcome == outcome
 
 
 def test_a_command_that_does_not_read_costs_little(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -196,19 +181,19 @@ def test_a_command_that_does_not_read_costs_little(monkeypatch: pytest.MonkeyPat
     sim.add_framework(lambda: source.batch)
     sim.run(60)
 
-    assert source.batch.taken_bytes == 0
+    assert source.feeder.taken_bytes == 0
     assert 10 < len(sent) < 100
     assert sum(sent) < 500_000
 
 
-def test_an_input_that_cannot_be_read_fails_the_task() -> None:
+def test_an_input_that_cannot_be_read_fails_the_task(monkeypatch: pytest.MonkeyPatch) -> None:
     source = Source(b"", repeatable=True)
-    source.batch.read = lambda offset: source.batch.post(InputRead(offset, b"", "Is a directory"))
+    monkeypatch.setattr(source, "read", lambda offset: source.batch.post(InputRead(offset, b"", "Is a directory")))
     sim = cluster(agents=1)
     mine = sim.add_framework(lambda: source.batch)
     sim.until(lambda: mine.ended, 60)
 
-    assert (source.batch.state.outcome, source.lost) == ("failed: t.0: Is a directory", ["Is a directory"])
+    assert (source.batch.outcome, source.lost) == ("failed: t.0: Is a directory", ["Is a directory"])
 
 
 @pytest.mark.slow

@@ -1,0 +1,268 @@
+"""The scheduler of `mesos-actor run`: runs the instances of one group as jobs of a `CommandScheduler`.
+
+It adds the rules of a batch: `max_running`, `max_failures`, and that a lost or evicted instance runs again without
+using a retry. A single instance can get an input.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.containers import FileData
+from ...protocol.messages.scheduler import Instruction
+from ...protocol.messages.values import Status
+from ...protocol.ownership import EVICTORS
+from ...protocol.task_state import Reason, TaskState
+from ..jobs.batch.order import Group
+from ..jobs.batch.scheduler import cancel_answer, instance_to_cancel
+from ..jobs.batch.state import MAX_LOSSES, agents_lost, is_lost
+from ..jobs.specs.jobs import BatchSpec
+from .input import FEED, Feeder, InputRead
+from .reads import STREAMS
+from .results import JobLocation, JobResult, JobState
+from .runs import Attempt, Chunk, JobRun
+from .scheduler import CommandScheduler, Request
+
+MAX_FOLLOWED = 64
+"""With more instances, only the output that goes to files is read, and only after the end of its task."""
+MAX_SUBMITTED = 10_000
+"""Limit on the instances that are jobs at one time; the others are only numbers."""
+INTERRUPT = "interrupt"
+"""Post this to end every task (Ctrl-C), and again to stop waiting for that."""
+LEAVE, LEAVE_S = "leave", 3.0
+"""After an interruption, the run is left if no master is connected at one of these intervals."""
+
+
+@dataclass(slots=True, eq=False)
+class Instance:
+    """One instance with the counts of its attempts. It listens to its job for the scheduler."""
+
+    scheduler: InstanceScheduler
+    index: int
+    run: JobRun | None = None
+    failures: int = 0
+    losses: int = 0
+    """Consecutive ones."""
+    agent_losses: int = 0
+    """How many of those included the loss of the agent."""
+
+    def on_state(self, state: JobState, location: JobLocation | None) -> None:
+        assert self.run is not None and self.run.attempt is not None
+        self.scheduler.on_state(self.index, state, self.run.attempt)
+
+    def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        self.scheduler.on_output(self.index, attempt, stream, chunk)
+
+    def on_done(self, result: JobResult) -> None:
+        """The scheduler has counted the result already, without waiting for the output."""
+
+
+class InstanceScheduler(CommandScheduler):
+    """Runs a batch of one group to its end. `tell` gets sentences for the user."""
+
+    def __init__(self, spec: BatchSpec, tell: Callable[[str], None]) -> None:
+        (self.spec,) = spec.task
+        super().__init__(lambda why: None if self.spec.revocable else tell(why))
+        self.name, self.roles, self.priority = spec.name, (spec.role,), spec.priority
+        self.takes_revocable = bool(self.spec.revocable)
+        self.labels = {"mesos-actor/kind": "batch"}
+        self.tell = tell
+        self.group = Group(self.spec)
+        #: The indexes that have neither finished nor were cancelled.
+        self.unfinished = set(self.spec.chosen())
+        self.count = len(self.unfinished)
+        self.follows = self.count <= MAX_FOLLOWED
+        #: The instances that have failed for good: index, last task and result.
+        self.failed: list[tuple[int, str, JobResult]] = []
+        #: Why nothing more is launched, as the framework's outcome; empty while the run goes on.
+        self.abort = ""
+        self.interrupted = False
+        #: The attempts that may still run because no master could be asked to kill them.
+        self.left: list[JobLocation] = []
+        self.feeder: Feeder | None = None
+        self._unsubmitted = deque(sorted(self.unfinished))
+        self._active: dict[int, Instance] = {}
+        #: While a gang's jobs are being ended so that it can run again: those that have ended and not finished.
+        self._regroup: list[Instance] | None = None
+
+    def feed(self, read: Callable[[int], None], repeatable: bool, typed: bool) -> None:
+        """Give the only instance an input; see Feeder. Call before the run."""
+        self.feeder = Feeder(self, read, repeatable, typed, self.tell, self._input_lost)
+        self.group.command = replace(self.group.command, input=True)
+
+    # -- what a subclass may watch ----------------------------------------------------------------------------------
+
+    def on_state(self, index: int, state: JobState, attempt: Attempt) -> None:
+        """The instance is STARTING or RUNNING, or PENDING again after this attempt."""
+        if state is JobState.RUNNING and self.feeder is not None:
+            self.feeder.start(attempt)
+
+    def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        """New bytes of `stdout` or `stderr`, or an error."""
+
+    # -- jobs -------------------------------------------------------------------------------------------------------
+
+    def on_start(self) -> None:
+        self._after_event()
+
+    def _after_event(self) -> None:
+        """Submit further instances, or stop when all jobs have ended and their output has arrived."""
+        if self._regroup is not None and not self._active:
+            again, self._regroup = sorted(self._regroup, key=lambda one: one.index), None
+            self._submit_instances([one for one in again if one.index in self.unfinished and not self.abort])
+        most = min(self.spec.max_running or MAX_SUBMITTED, MAX_SUBMITTED)
+        if self._unsubmitted and (self.spec.max_running or len(self._active) <= most // 2):
+            indexes = [
+                self._unsubmitted.popleft() for _ in range(min(most - len(self._active), len(self._unsubmitted)))
+            ]
+            self._submit_instances([Instance(self, index) for index in indexes])
+        if not self.jobs:
+            self.stop(outcome=self.outcome)
+
+    def _submit_instances(self, instances: list[Instance]) -> None:
+        streams = tuple(stream for stream in STREAMS if self.follows or getattr(self.spec, stream))
+        runs = []
+        for one in instances:
+            run = JobRun(f"{self.spec.name}.{one.index}", self.group, one, streams, self.follows, index=one.index)
+            run.name = f"{self.name}/{self.spec.name}{self.spec.which(one.index)}"
+            run.launches = one.run.launches if one.run else 0
+            one.run, self._active[one.index] = run, one
+            runs.append(run)
+        gang = tuple(runs) if self.spec.gang else ()
+        for run in runs:
+            run.gang = gang
+            self._submit(run)
+
+    @property
+    def outcome(self) -> str:
+        """`finished`, or `failed: …` with the first cause."""
+        if self.abort or not self.failed:
+            return self.abort or "finished"
+        index, _, result = self.failed[0]
+        more = f"; {len(self.failed)} instances failed" if len(self.failed) > 1 else ""
+        return f"failed: {self.spec.name}[{index}]{self.spec.which(index)} {result.state}: {result.message}{more}"
+
+    def _may_retry(self, run: JobRun, status: Status) -> bool:
+        """A gang's jobs are not retried one by one: `_conclude` collects them for the next gang."""
+        assert run.index is not None
+        if run.killed or self._regroup is not None or status.state is TaskState.FINISHED:
+            return False
+        again = self._count_end(self._active[run.index], run, status)
+        if self.feeder is not None and not self.feeder.stop(again, is_failed=status.state is TaskState.FAILED):
+            return False
+        if again and is_lost(status):
+            self.tell(f"{status.task_id} is lost, {status.state}; it is run again elsewhere")
+        if again and run.gang:
+            self._regroup = []
+        return again and not run.gang
+
+    def _count_end(self, one: Instance, run: JobRun, status: Status) -> bool:
+        """Count an end that is not FINISHED, and return whether the instance may run again."""
+        is_killed = status.state is TaskState.KILLED
+        if is_killed and status.killed_by in EVICTORS:
+            return True
+        if not is_lost(status) and not (
+            run.gang and is_killed and not status.killed_by and status.healthy is not False
+        ):
+            one.failures, one.losses, one.agent_losses = one.failures + 1, 0, 0
+            return one.failures <= self.spec.retries and status.state is not TaskState.ERROR
+        one.losses += 1  # also of a gang that has not started in time
+        one.agent_losses += status.state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN
+        if 0 < self.spec.max_agent_losses <= one.agent_losses:
+            self.tell(agents_lost(run.job_id, one.agent_losses, status))
+            return False
+        return one.losses <= MAX_LOSSES
+
+    def _conclude(self, run: JobRun, result: JobResult) -> None:
+        assert run.index is not None
+        one = self._active.pop(run.index)
+        if self.feeder is not None:
+            self.feeder.stop()
+        if run.gang and run in self._queues and self._regroup is None and result.state is JobState.KILLED:
+            self._regroup = []  # its launch was dropped, and the rest of the gang has run without it
+        super()._conclude(run, result)
+        if result.ok:
+            self.unfinished.discard(one.index)
+        elif self._regroup is not None:
+            self._regroup.append(one)
+        elif not self.abort and one.index in self.unfinished and not run.killed:
+            self.failed.append((one.index, run.attempt.location.task_id if run.attempt else run.job_id, result))
+            if len(self.failed) > self.spec.max_failures:
+                self._give_up(self.outcome)
+
+    def _give_up(self, outcome: str) -> None:
+        self.abort = self.abort or outcome
+        self._unsubmitted.clear()
+        for one in list(self._active.values()):
+            if one.run is not None and not one.run.killed:
+                self._kill(one.run, None)
+
+    def _input_lost(self, attempt: Attempt, why: str, is_failed: bool) -> None:
+        """End the run: a task could mistake a part of its input for the whole. One that has failed keeps its status."""
+        self.tell(f"{attempt.location.task_id} is given up: {why}")
+        if not is_failed:
+            self._give_up(f"failed: {attempt.location.task_id}: {why}")
+
+    # -- events -----------------------------------------------------------------------------------------------------
+
+    def on_posted(self, value: Request | InputRead | str) -> None:
+        if isinstance(value, InputRead) and self.feeder is not None:
+            self.feeder.on_read(value)
+        elif value == INTERRUPT and self.interrupted:
+            self._leave()
+        elif value == INTERRUPT:
+            self.interrupted = True
+            self._give_up("failed: interrupted")
+            self.set_timer(LEAVE, LEAVE_S)
+            self._after_event()
+
+    def _leave(self) -> None:
+        """End the run now. Without a master, do not wait for the confirmation."""
+        if not self.connected:
+            self.left = [run.attempt.location for run in self._launched.values() if run.attempt]
+        self.stop(failover=not self.connected, outcome=self.outcome)
+
+    def on_error(self, reason: str, text: str) -> None:
+        """If the framework was removed, the run ends with that error."""
+
+    def on_file(self, file: FileData) -> None:
+        if self.feeder is not None and file.operation_id.startswith(FEED):
+            self.feeder.on_file(file)
+        else:
+            super().on_file(file)
+
+    def on_timer(self, name: str) -> None:
+        if name == FEED and self.feeder is not None:
+            self.feeder.send()
+        elif name != LEAVE:
+            super().on_timer(name)
+        elif self.connected:
+            self.set_timer(LEAVE, LEAVE_S)
+        else:
+            self._leave()
+
+    def on_instruction(self, instruction: Instruction) -> None:
+        """Cancel an instance for good, as a batch does."""
+        try:
+            name, index = instance_to_cancel(instruction, (self.spec,))
+        except InvalidInput as error:
+            self.answer(instruction, ok=False, reason="invalid", text=str(error))
+            return
+        state, one = "done", self._active.get(index)
+        if one is not None and one.run is not None:
+            self.unfinished.discard(index)
+            if self.spec.gang:
+                self._regroup = self._regroup or []
+            self._kill(one.run, None)
+            state = "cancelling" if index in self._active else "cancelled"
+        elif index in self._unsubmitted:
+            self.unfinished.discard(index)
+            self._unsubmitted.remove(index)
+            state = "cancelled"
+        self.answer(instruction, data=cancel_answer((name, index), state))
+        self._after_event()

@@ -1,0 +1,60 @@
+"""Redirects a command's standard output and error to the files of `Command.output_files`.
+
+This runs in the launcher's child just before the exec, so it has the task's user, rights and view of the file system,
+and creates nothing that the task could not create. Standard library only.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import ExitStack, suppress
+from typing import Any
+
+from ..inside import ROOT_LINKS, open_inside
+
+_DESCRIPTORS = {"stdout": 1, "stderr": 2}
+_DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
+_NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
+
+
+def redirect(files: list[dict[str, Any]]) -> None:
+    """Redirect the streams of each OutputFile that can be created. The others stay in the sandbox, and the missing
+    receipt tells the submitter to fetch them."""
+    for file in files:
+        with suppress(OSError), ExitStack() as stack:
+            descriptor = _create(stack, file)
+            notice = f"mesos-actor: this output is in {file['directory']}/{file['name']}\n"
+            for stream in file["streams"]:
+                with suppress(OSError):  # only a hint for `logs`; the sandbox's disk may be full
+                    os.write(_DESCRIPTORS[stream], notice.encode())
+                os.dup2(descriptor, _DESCRIPTORS[stream])
+
+
+def _create(stack: ExitStack, file: dict[str, Any]) -> int:
+    """Create the file and its receipt, and return the file's descriptor. Follows no link of /proc, and none at all
+    below the directory. Raises OSError, above all if the marker is missing."""
+
+    def held(descriptor: int) -> int:
+        stack.callback(os.close, descriptor)
+        return descriptor
+
+    directory = held(open_inside(held(os.open("/", _DIRECTORY)), file["directory"], _DIRECTORY, ROOT_LINKS))
+    marker = held(os.open(_part(file["marker"]), _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory))
+    *folders, name = map(_part, file["name"].split("/"))
+    for folder in folders:
+        with suppress(FileExistsError):
+            os.mkdir(folder, dir_fd=directory)
+        directory = held(os.open(folder, _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory))
+    with suppress(FileNotFoundError):
+        if stat.S_ISREG(os.lstat(name, dir_fd=directory).st_mode):
+            os.unlink(name, dir_fd=directory)  # an attempt on a lost agent may still be writing to it
+    descriptor = held(os.open(name, _NEW_FILE, 0o666, dir_fd=directory))
+    held(os.open(_part(file["receipt"]), _NEW_FILE, 0o666, dir_fd=marker))
+    return descriptor
+
+
+def _part(name: str) -> str:
+    if name == ".." or "/" in name:
+        raise OSError(f"{name!r} leads out of its directory")
+    return name

@@ -1,0 +1,106 @@
+"""`wait` writes only where its user has said so, whatever a batch's label and its directory hold."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from mesos_actor.apps.cli.submission import output_files
+from mesos_actor.apps.cli.submission.jobs import OUTPUT_LABEL
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.runtime.client import Client, Row
+
+
+def task(task_id: str, state: str = "FINISHED") -> Row:
+    where = {"agent_id": "a", "agent_address": "tcp://a:1/agent", "hostname": "h", "container_id": "c"}
+    return {"task_id": task_id, "framework_id": "f", "state": state, "reason": "", **where}
+
+
+class Cluster:
+    """The leader remembers `tasks`, and only the history the `forgotten` ones. A task's output is its id."""
+
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.directory, self.marker = directory, directory / ".marker"
+        self.tasks, self.forgotten = [task("t.0")], list[Row]()
+        self.copied: list[str] = []
+        self.answers = True
+        self.marker.mkdir(parents=True)
+        (self.marker / "batch").write_text("f")
+        monkeypatch.setattr(output_files, "copy_files", self.copy)
+
+    async def query(self, what: str, match: object = None) -> list[Row]:
+        return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent"}]
+
+    async def page(self, query: object) -> tuple[list[Row], str]:
+        return [row | {"run_id": "c"} for row in self.forgotten], ""
+
+    async def copy(self, sandbox: Any, paths: object, target: Path, mode: int) -> None:
+        self.copied.append(sandbox.task_id)
+        if not self.answers:
+            raise Unavailable("the agent did not answer")
+        target.write_text(sandbox.task_id)
+
+    def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
+        plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}}
+        batch = {"framework_id": framework_id, "state": "removed", "outcome": "finished"}
+        row = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan)}}
+        return asyncio.run(output_files.fetch(cast(Client, self), row, to))
+
+    def files(self) -> dict[str, str]:
+        return {path.name: path.read_text() for path in self.directory.iterdir() if path.is_file()}
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    return Cluster(tmp_path / "out", monkeypatch)
+
+
+def test_only_last_attempts_without_a_receipt_are_fetched_and_only_once(cluster: Cluster) -> None:
+    cluster.tasks = [task("t.0.10"), task("t.0.9", "FAILED"), task("t.1"), task("t.1:helper")]
+    cluster.forgotten = [task("t.2")]
+    (cluster.marker / "t.1.stdout").touch()
+    (cluster.directory / "0").write_text("of an earlier batch")
+
+    assert cluster.fetch(count=3) and cluster.fetch(count=3)
+    assert (cluster.files(), sorted(cluster.copied)) == ({"0": "t.0.10", "2": "t.2"}, ["t.0.10", "t.2"])
+    assert not cluster.marker.exists()
+
+
+def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    cluster.tasks, cluster.answers = [task("t.0"), task("t.1")], False
+    assert not cluster.fetch(count=2)
+    assert cluster.copied == ["t.0"], "a silent agent is waited for once"
+    assert "/0: the agent did not answer (and 1 more)" in capsys.readouterr().err
+
+    cluster.answers = True
+    assert not cluster.fetch(count=3)
+    assert "remembers no task of 1 instances" in capsys.readouterr().err
+    assert cluster.files() == {"0": "t.0", "1": "t.1"}
+
+
+def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cluster.fetch(framework_id="other")
+    assert (cluster.files(), cluster.marker.exists()) == ({}, True)
+    assert "wait --output-dir DIR other" in capsys.readouterr().err
+
+
+def test_nothing_is_written_outside_the_directory(cluster: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "elsewhere").mkdir()
+    (cluster.directory / "t").symlink_to(tmp_path / "elsewhere")
+
+    assert not cluster.fetch("%x/%a")
+    with pytest.raises(InvalidInput, match="is malformed"):
+        cluster.fetch("%a/../../x", to=cluster.directory)
+    assert cluster.copied == []
+
+
+def test_a_directory_that_the_user_names_keeps_its_files(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.tasks = [task("t.0"), task("t.1")]
+    (tmp_path / "0").write_text("mine")
+
+    assert cluster.fetch(count=2, to=tmp_path)
+    assert [(tmp_path / name).read_text() for name in "01"] == ["mine", "t.1"]

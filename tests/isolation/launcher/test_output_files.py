@@ -1,0 +1,45 @@
+"""A command's output goes to a file only in a directory with the marker, and never through a link below it."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.isolation.launcher.output_files import redirect
+
+
+@pytest.mark.parametrize(
+    ("name", "marker", "is_redirected"),
+    [
+        ("old", "marker", True),
+        ("new/file", "marker", True),
+        ("old", "missing", False),
+        ("link/file", "marker", False),
+        ("link", "marker", False),
+        ("../file", "marker", False),
+    ],
+)
+def test_redirect(
+    name: str, marker: str, is_redirected: bool, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    directory = tmp_path / "out"
+    (directory / "marker").mkdir(parents=True)
+    (directory / "link").symlink_to(tmp_path)
+    (directory / "old").write_text("an earlier attempt")
+    own = os.dup(1)
+    try:
+        redirect([{"streams": ["stdout"], "directory": str(directory), "name": name, "marker": marker, "receipt": "r"}])
+        os.write(1, b"words")
+    finally:
+        os.dup2(own, 1)
+        os.close(own)
+
+    assert (directory / "marker" / "r").exists() == is_redirected
+    assert list(tmp_path.iterdir()) == [directory]
+    if is_redirected:
+        assert (directory / name).read_text() == "words"
+        assert capfd.readouterr().out == f"mesos-actor: this output is in {directory / name}\n"
+    else:
+        assert (capfd.readouterr().out, (directory / "old").read_text()) == ("words", "an earlier attempt")

@@ -45,9 +45,6 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     quota_recovery_timeout_ms: int = 10_000
     """How long a new leader waits for all agents to report their tasks before it makes offers to roles with a limit,
     or preempts (Mesos: 10 min or 80 % of the agents, for all roles)."""
-    default_limit_permille: int = 750
-    """While the access table has several teams, the share of each resource that a team or a top-level role may consume
-    unless its quota has a limit for that resource. 1,000: no default limit."""
     preemption_max_grace_ms: int = 30_000
     """A preempted task has its own grace period between TERM and KILL, but at most this."""
     demand_patience_ms: int = 10_000
@@ -63,18 +60,15 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_registry_bytes_per_principal: int = 32 << 20
     """Limit on the size of one client key's framework records in the registry. Records of removed frameworks are
     deleted to make room."""
-    max_tasks_per_principal: int = 0
+    max_tasks_per_principal: int = 200_000
     """Limit on the tasks of one client key's frameworks. At the limit they get no offers, and launches are DROPPED. 0:
     no limit."""
     max_offers_per_principal: int = 0
     """Limit on the unanswered offers of one client key's frameworks; the offers for a gang may exceed it. 0: no
     limit."""
-    max_memory_bytes_per_team: int = 256 << 20
-    """With an access table: limit on the leader's memory for one team's tasks, executors and unacknowledged updates.
-    Launches beyond it are DROPPED. A plain task counts about 1.5 KB. 0: no limit."""
-    max_scheduler_processes_per_team: int = 20
-    """Among several teams: limit on the processes that run one team's jobs on the leader's host, one for each key and
-    kind of job. A job that needs a further one is refused."""
+    max_task_bytes_per_principal: int = 256 << 20
+    """The same for the leader's memory that their labels, long messages and executors take. Unacknowledged updates may
+    take as much again, and then wait at their agents. Ended tasks get a quarter of it. 0: no limit."""
     max_tasks_per_framework: int = 1_000_000
     max_completed_frameworks: int = 50
     """Limit on remembered frameworks that have ended (Mesos: --max_completed_frameworks)."""
@@ -156,7 +150,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     condition clears at twice this value."""
     oversubscription_permille: int = 0
     """The share of its cpus and mem up to which the agent lends unused resources to revocable tasks, such as 800. Above
-    this real usage it preempts them. 0: nothing is lent. Among several teams, only cpus are lent."""
+    this real usage it preempts them. 0: nothing is lent."""
     oversubscription_interval_ms: int = 2_000
     """Interval of the measurements for that (Mesos: --oversubscribed_resources_interval, 15 s)."""
     usage_interval_ms: int = 1_000

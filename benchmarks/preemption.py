@@ -2,7 +2,7 @@
 
     python benchmarks/preemption.py [TASKS ...]
 
-One team fills 8 hosts with TASKS tasks (default: 2,000, 8,000 and 32,000). Another team's guaranteed gang then needs
+One team fills 8 hosts with TASKS tasks (default: 2,000, 8,000 and 24,000). Another team's guaranteed gang then needs
 just over half of each host. `plan` is the CPU time of the longest planning step, during which the leader answers
 nobody. `ratio` is that time for each task, relative to the first size.
 """
@@ -28,7 +28,7 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import cluster
 
 HOSTS = 8
-SIZES = (2_000, 8_000, 32_000)
+SIZES = (2_000, 8_000, 24_000)
 
 
 class Flood(Framework):
@@ -64,7 +64,7 @@ def running(framework: Framework) -> int:
 def longest_plan_s(tasks: int) -> float:
     each = tasks // HOSTS
     resources = f"cpus:{each / 1_000};mem:{each * 32}"
-    sim = cluster(HOSTS, resources=resources, master={"default_limit_permille": 1_000}, invariants=False)
+    sim = cluster(HOSTS, resources=resources, invariants=False)
     rules = tuple(AccessRule(team, roles=(Role(team),), users=(":agent",)) for team in ("lab", "ads"))
     sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules))
     sim.run(1)

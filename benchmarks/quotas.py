@@ -102,7 +102,6 @@ def time_flood(cluster: LocalCluster) -> None:
         make_key(Path(cluster.key_dir), keys[name], name)
         operator("access", "set", name, "--roles", name, "--users", ":agent")
     cluster.add_agent("agent", "cpus:8;mem:4096")
-    operator("quota", "set", "flood", "--limit", "cpus:8")  # above the default limit, so that it can fill the cluster
     guarantee = partial(operator, "quota", "set", "web", "--guarantee")
 
     def flood(line: str, slots: int) -> str:

@@ -20,9 +20,9 @@ from .fair_bounds import is_full_for
 from .ids import Principal
 from .messages.access import AccessRule, AccessTable
 from .messages.values import Command, FrameworkInfo, Task
-from .ownership import AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL, TRUSTED, may_act_for
+from .ownership import TRUSTED, may_act_for
 from .validation.network import BRIDGE, SEGMENTS
-from .validation.team_limits import among_teams_error, team_limits_error
+from .validation.team_limits import team_limits_error
 
 RIGHTS = {
     "view": "see the frameworks, tasks, labels and usage of all roles",
@@ -47,7 +47,6 @@ GROUP_PREFIX = "@"
 AGENT_USER = ":agent"
 """In a rule's users: the user of the agent's own process. No Unix user can have this name."""
 DEFAULT_ROLE = "*"
-_NO_CLIENTS = (AGENT_PRINCIPAL, EXECUTOR_PRINCIPAL)
 
 
 class Grant(NamedTuple):
@@ -89,56 +88,27 @@ class Access:
         self._members: dict[str, list[Principal]] = {}
         for name, team in self._teams.items():
             self._members.setdefault(team, []).append(Principal(name))
-        self.team_count = len(self._members)
-        """The number of teams that have a role of their own; 0 if the table is not enforced."""
         self.top_roles = frozenset(role for own in tops.values() for role in own)
         """The top-level roles that the table lists."""
-        self.first_roles = {
-            name: self._teams.get(name, DEFAULT_ROLE).removeprefix(GROUP_PREFIX)
-            for name, own in tops.items()
-            if own and not self.has(name, "all")
-        }
-        """Principal -> the role that names its team, or `*` if it has no other. Without those with the right `all`."""
-        users: dict[str, set[str]] = {}
-        for name, team in self.first_roles.items():
-            for role in tops[name]:
-                users.setdefault(role, set()).add(team)
-        self.role_owners = {
-            role: role if role in teams else min(teams)
-            for role, teams in users.items()
-            if role in teams or len(teams) == 1
-        }
-        """Top-level role -> the team that it names, or else the only team that may use it."""
-        used = ((name, role) for name in self.first_roles for role in tops[name])
-        on_hosts = {self.home_of(name) if role == DEFAULT_ROLE else GROUP_PREFIX + role for name, role in used}
-        self.host_team_count = len(on_hosts)
-        """The number of teams to which the work on a host can belong (`team_of`)."""
-        self.has_rivals = self.host_team_count > 1
-        """Whether the work on a host can belong to several teams (`team_of`)."""
+        self.restricted = frozenset(name for name, own in tops.items() if own and not self.has(name, "all"))
+        """The principals that have roles, and lack the right `all`."""
 
-    def home_of(self, principal: str) -> str:
-        """The team for which the principal's use of shared bounds counts, whatever role it acts in: `@ROLE`, with its
-        first top-level role other than `*`. Without one, the principal itself."""
+    def team_of(self, principal: str) -> str:
+        """Return the principal's team: `@ROLE`, with its first top-level role other than `*`. Without one, the
+        principal itself."""
         return self._teams.get(principal, principal)
 
-    def timed_team(self, principal: str) -> str:
-        """The team whose share of the leader's and the gateways' time the principal uses. Empty unless there are
-        several teams, and for agents, executors and the right `all`. A key without a rule is a team by itself."""
-        if self.team_count < 2 or self.has(principal, "all") or principal.startswith(_NO_CLIENTS):
-            return ""
-        return self.home_of(principal)
-
     def teammates(self, principal: str) -> Sequence[Principal]:
-        """The principals with the same `home_of`, including `principal`. They share the limits for each principal."""
-        return self._members.get(self.home_of(principal)) or (Principal(principal),)
+        """The principals with the same `team_of`, including `principal`. They share the limits for each principal."""
+        return self._members.get(self.team_of(principal)) or (Principal(principal),)
 
     def holder_text(self, principal: str) -> str:
         """Who has reached a limit for each principal, as the subject of a sentence."""
         return f"Principal '{principal}'" + (" with its team" if len(self.teammates(principal)) > 1 else "")
 
     def is_full_for(self, principal: str, count: int, limit: int, principals: Iterable[str]) -> bool:
-        """`fair_bounds.is_full_for`, with the entries of all principals of one `home_of` counted together."""
-        return is_full_for(self.home_of(principal), count, limit, map(self.home_of, principals))
+        """`fair_bounds.is_full_for`, with the entries of all principals of one `team_of` counted together."""
+        return is_full_for(self.team_of(principal), count, limit, map(self.team_of, principals))
 
     def grant(self, principal: str) -> Grant:
         """The users, roles and rights that the table gives `principal`."""
@@ -215,7 +185,7 @@ class Access:
             return True
         return self.has(principal, right) and self.may_see(principal, framework)
 
-    def team_of(self, principal: str, role: str) -> str:
+    def team_in_role(self, principal: str, role: str) -> str:
         """The team of the principal's work in `role`: the top-level role, or in the role `*` the principal's own team.
         A principal without one is a team by itself. Empty without a table, and with the right `all`."""
         if not self.enforced or self.has(principal, "all"):
@@ -266,7 +236,7 @@ class Access:
         problem = self.roles_error(owner, (role,)) or self.user_error(owner, user)
         if problem or not self.enforced or self.has(owner, "all"):
             return problem
-        problem = (among_teams_error(task) if self.has_rivals else None) or team_limits_error(task, pids_limit)
+        problem = team_limits_error(task, pids_limit)
         return problem and f"Principal '{owner}' needs the right 'all' for this task: {problem}"
 
     def user_error(self, principal: str, user: str) -> str | None:

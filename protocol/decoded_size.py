@@ -1,7 +1,7 @@
-"""Estimates the memory of decoded values, for the bounds on what a process keeps for one team.
+"""Estimates the memory of decoded values, for the bounds on what a process keeps for one principal.
 
 The encoded size is not enough: many short strings take twenty times as much. Long collections are counted without a
-Python call for each item, because a team at its limit has millions of items, and they are counted again and again.
+Python call for each item, because a message may have a million.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ _MAY_BE_ZERO = (
     "max_completed_",
     "gc_delay_ms",
     "hold_timeout_ms",
-    "max_memory_bytes_per_team",
+    "max_task_bytes_per_principal",
     "max_offers_per_principal",
     "max_tasks_per_principal",
     "oversubscription_permille",

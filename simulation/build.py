@@ -31,11 +31,9 @@ from .checks.quarantine import QuarantineNeedsEvidence
 from .checks.registry import REGISTRY
 from .checks.services import SERVICES
 from .checks.sharing import SHARING
-from .checks.starvation import STARVATION
 from .checks.task_groups import GroupsShareTheirFate
 from .checks.task_queues import QueuedTasksTakeTurns
 from .checks.tasks import TASKS
-from .checks.team_shares import TEAM_SHARES
 from .checks.user_actors import ActorInvariants
 from .checks.volumes import VOLUMES
 from .cluster.agents import Runs
@@ -58,8 +56,6 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = (
     CordonsAreRespected,
     *SHARING,
     *LENDING,
-    *TEAM_SHARES,
-    *STARVATION,
     QuarantineNeedsEvidence,
     *VOLUMES,
     *COMMANDS,

@@ -66,8 +66,8 @@ class Authorizer:
         self.auditor = auditor
         self.dispatch: Callable[[Context, Address, Message], None]
         """Passes a message to its guard and handler; set once all parts of the term exist."""
-        self.followers: tuple[Callable[[Context], None], ...]
-        """Are called after each change of the table; also set then."""
+        self.on_change: Callable[[Context], None]
+        """Is called after each change of the table; also set then."""
         self._client = ""
         """The address of the HTTP client whose order is being dispatched."""
 
@@ -183,8 +183,7 @@ class Authorizer:
     def access_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         record = next(one for one in committed.records if isinstance(one, AccessRecord))
         self.use_table(ctx, record)
-        for follow in self.followers:
-            follow(ctx)
+        self.on_change(ctx)
         connected = [agent for agent in self.cluster.agents.values() if agent.connected]
         for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(record))]:
             agent.send_access(ctx, self.term.number, self.access)

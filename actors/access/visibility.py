@@ -38,7 +38,6 @@ class Viewer:
 
     @cached_property
     def _ids(self) -> dict[FrameworkId, None]:
-        # The asker would be paused for the time that other teams' frameworks take, so they are not visited.
         return dict.fromkeys(filter(self.sees, self._cluster.framework_index.find(self.principal, self._roles)))
 
     def frameworks(self) -> Collection[FrameworkEntry]:

@@ -37,7 +37,7 @@ class Checks:
     def start(self, ctx: Context, run: TaskRun) -> None:
         """Start the checks of a running task, or resume them after a restart."""
         principal = self._workload.frameworks[run.framework_id].info.principal
-        team = self._workload.access.team_of(principal, run.role)
+        team = self._workload.access.team_in_role(principal, run.role)
         launch = replace(self._sessions.launch_of(run), principal=principal, team_name=team)
         for purpose, check in run.task.checks().items():
             delay_ms = max(0, check.delay_ms - _running_ms(ctx, run))

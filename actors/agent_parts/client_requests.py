@@ -161,7 +161,7 @@ class ClientRequests:
         elif (name := self._await(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
                 access, owner = self._workload.access, _info_of(self._workload, message.framework_id).principal
-                team = access.home_of(owner) if access.enforced else ""
+                team = access.team_of(owner) if access.enforced else ""
                 length_bytes = max(0, min(message.length_bytes, MAX_READ_BYTES))
                 message = replace(message, length_bytes=length_bytes, team_name=team)
             ctx.send(SANDBOX, replace(message, operation_id=name))

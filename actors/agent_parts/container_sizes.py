@@ -24,7 +24,7 @@ def size_of(
     the agent at `node`. An executor's resources include its and its tasks' ports, if they are limited or published.
     A task may bind the ports of all tasks of its `group`."""
     access, principal = workload.access, workload.frameworks[owner.framework_id].info.principal
-    team = access.team_of(principal, owner.role)
+    team = access.team_in_role(principal, owner.role)
     own_ports: Ranges = ()
     if isinstance(owner, Executor):
         command, (resources, limits) = owner.info.command, owner.total.now()

@@ -172,7 +172,7 @@ class ExecSessions:
         if problem := self._access_error(principal, entry):
             raise ExecRefused("unauthorized", problem)
         account = owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal
-        launch = replace(launch, principal=owner, team_name=self._workload.access.team_of(owner, entry.role))
+        launch = replace(launch, principal=owner, team_name=self._workload.access.team_in_role(owner, entry.role))
         session = ExecSession(principal, account, entry.container_id)
         order: SpawnExec | OpenAttachment
         if isinstance(request, StartExec):
@@ -186,8 +186,8 @@ class ExecSessions:
         else:
             order = OpenAttachment(NO_ID, request.session, launch, entry.pid, request.input)
             session.attached_to = entry.container_id
-        home_of = self._workload.access.home_of
-        own = sum(home_of(other.account) == home_of(session.account) for other in self._running.values())
+        team_of = self._workload.access.team_of
+        own = sum(team_of(other.account) == team_of(session.account) for other in self._running.values())
         if len(self._running) >= MAX_SESSIONS or own >= MAX_SESSIONS_PER_PRINCIPAL:
             text = f"an agent runs {MAX_SESSIONS} sessions, {MAX_SESSIONS_PER_PRINCIPAL} for one key or team; end one"
             raise ExecRefused("full", text)
@@ -358,7 +358,7 @@ class ExecSessions:
         session.end = result
         self._ended[result.session] = session
         if len(self._ended) > MAX_ENDED:
-            (at,) = evicted([self._workload.access.home_of(one.account) for one in self._ended.values()], 1)
+            (at,) = evicted([self._workload.access.team_of(one.account) for one in self._ended.values()], 1)
             del self._ended[list(self._ended)[at]]
         waiting, session.waiting = session.waiting, {}
         for _, then in waiting.values():

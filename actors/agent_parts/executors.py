@@ -254,9 +254,7 @@ class Executors:
     @handles(FromExecutor, sender=Sender.EXECUTOR)
     def on_from_executor(self, ctx: Context, executor: Executor, message: FromExecutor) -> None:
         """Relay to the framework, at most once."""
-        owner = self._workload.frameworks[executor.framework_id].info.principal
-        is_open = self._registration.connected and not self._is_role_lost(executor)
-        if is_open and self._workload.relays.take(owner, message.data, ctx.now_us):
+        if self._registration.connected and not self._is_role_lost(executor):
             ctx.send(self._registration.master, replace(message, agent_id=self._registration.agent_id))
             self._workload.counters.valid_framework_messages += 1
         else:

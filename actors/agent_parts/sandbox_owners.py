@@ -22,8 +22,8 @@ class SandboxOwners:
     """Framework -> its principal and roles, with one write per framework. An operator's framework needs no entry,
     unless it has a team's role."""
 
-    def __init__(self, home_of: Callable[[str], str]) -> None:
-        self._home_of = home_of
+    def __init__(self, team_of: Callable[[str], str]) -> None:
+        self._home_of = team_of
         self._owners: dict[FrameworkId, FrameworkInfo] = {}
 
     def of(self, framework_id: FrameworkId) -> FrameworkInfo:

@@ -28,7 +28,6 @@ from ...protocol.messages.values import (
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation.limits import Total
 from ..actor import Context
-from ..sharing.relay_budget import RelayBudget
 from ..task_history import brief
 from .counters import Counters
 from .ended_tasks import EndedTasks
@@ -285,8 +284,7 @@ class Workload:
         self.task_bytes = 0
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
         self.access = Access()
-        self.owners = SandboxOwners(self.access.home_of)
-        self.relays = RelayBudget(self.access)
+        self.owners = SandboxOwners(self.access.team_of)
         self.counters = Counters()
         self.run_count = 0
         self.executor_count = 0

@@ -20,12 +20,10 @@ from .vectors import Kinds, Vector
 class Claim:
     """Resources that are kept for `client` on one agent, until it has launched tasks on them."""
 
-    __slots__ = ("client", "fills", "is_weak", "vector")
+    __slots__ = ("client", "is_weak", "vector")
 
-    def __init__(self, client: RoleMember, vector: Vector, is_weak: bool, fills: bool) -> None:
+    def __init__(self, client: RoleMember, vector: Vector, is_weak: bool) -> None:
         self.client = client
-        self.fills = fills
-        """Whether the client's team will fill the agent with it (filled_hosts.py)."""
         self.vector = vector
         self.is_weak = is_weak
         """Whether it yields to roles that are below their guarantee."""
@@ -36,10 +34,10 @@ class Claim:
             return False
         return not (self.is_weak and client.account is not None and any(one.is_owed() for one in client.account.chain))
 
-    def beside(self, kept: Vector, pool: AgentPool, bundle: Bundle, kinds: Kinds) -> Bundle:
-        """The part of `bundle` that leaves the claim's client `kept` of the free resources that it may use. Other
+    def beside(self, pool: AgentPool, bundle: Bundle, kinds: Kinds) -> Bundle:
+        """The part of `bundle` that leaves the claim's client its part of the free resources that it may use. Other
         roles' reservations serve no claim, and so are neither counted nor cut."""
-        spare = tuple(map(sub, pool.offerable(self.client)[1], kept))
+        spare = tuple(map(sub, pool.offerable(self.client)[1], self.vector))
         if pool.is_plain and not bundle[0].has_details:
             return trimmed(bundle, spare, kinds)
         common = tuple(entry for entry in bundle[0].entries if entry.role in self.client.scopes)

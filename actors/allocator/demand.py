@@ -38,7 +38,7 @@ class Wanted:
 
     def __init__(self, demands: Sequence[Demand], kinds: Kinds, payer: str = "") -> None:
         self.payer = payer
-        """The team, or else the principal, for which the checks of its constraints count."""
+        """The principal for which the checks of its constraints count."""
         self._kinds = kinds
         self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)

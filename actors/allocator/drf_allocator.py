@@ -21,7 +21,7 @@ from . import report as allocator_report
 from . import run
 from .agent_pool import AgentPool
 from .demand import Wanted
-from .gangs import VISITS_PER_BATCH, end_pauses, repay
+from .gangs import VISITS_PER_BATCH, end_pauses
 from .interface import Allocation, Refusal
 from .nodes import FrameworkState, RoleMember
 from .policy import Policy
@@ -105,7 +105,7 @@ class DrfAllocator:
         for demand in demands:
             by_role.setdefault(demand.role, []).append(demand)
         for client in self._clients_in(framework, ()):
-            payer = self._state.team_of(client) or self._state.frameworks[framework].principal
+            payer = self._state.frameworks[framework].principal
             wanted = Wanted(by_role.get(client.role, ()), self._state.kinds, payer)
             if client.wanted is None:
                 client.waits_since = self._state.runs
@@ -153,8 +153,6 @@ class DrfAllocator:
         self._state.open.pop(pool, None)
         self._state.dirty.pop(pool, None)
         self._state.claims.pop(pool, None)
-        if self._state.filled is not None:
-            self._state.filled.forget(pool)
         if self._state.book is not None:
             self._state.book.set_idle(agent, ())
             self._state.all_dirty = True  # its tasks no longer count towards limits
@@ -227,8 +225,6 @@ class DrfAllocator:
     def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
         state = self._state
         state.refresh()
-        if state.idle or state.last_teams:
-            state.last_teams = state.idle.last_teams(now_us)
         for agent in state.filters.expire(now_us):
             state.dirty[state.agents[agent]] = None
         if state.all_dirty:
@@ -247,9 +243,7 @@ class DrfAllocator:
 
     def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
         self._state.all_dirty = True
-        repay(self._state, VISITS_PER_BATCH)
-        for client in self._state.seats.rotate():
-            self._state.settle(client)
+        self._state.gang_visits = max(0, self._state.gang_visits - VISITS_PER_BATCH)
         self._state.suitability.renew(WORK_PER_BATCH)
         offers = self.allocate(now_us, rng)
         end_pauses(self._state)

@@ -15,56 +15,41 @@ from .state import AllocatorState
 
 VISITS_PER_RUN, VISITS_PER_BATCH = 50, 20_000
 """How many agents the searches of all gangs may visit with each run and each batch run. Shapes and constraints count
-too. A team begins no search while it owes a whole batch's. So gangs that do not fit cannot slow down the master."""
-VISITS_PER_PART, MAX_SEARCH_VISITS = 20, 200_000
-"""Among several teams, the cost of an agent on which tasks fit, and when a search is given up."""
+too. No search begins while a whole batch's are owed. So gangs that do not fit cannot slow down the master."""
 
 Part = tuple[AgentPool, Bundle, list[int]]
 """An agent, the offer on it, and the number of tasks of each shape in that offer."""
 
 
-def repay(state: AllocatorState, visits: int) -> None:
-    """Divide `visits` equally among the teams that have searched."""
-    part = -(-visits // max(1, len(state.gang_visits)))
-    state.gang_visits = {team: owed - part for team, owed in state.gang_visits.items() if owed > part}
-
-
 def end_pauses(state: AllocatorState) -> None:
-    """After a batch run, let the paused gangs of a team search again if all its other gangs could."""
-    in_debt = {team for team, owed in state.gang_visits.items() if owed >= VISITS_PER_BATCH}
-    state.paused_gangs = {one for one in state.paused_gangs if one in state.waiting and state.team_of(one) in in_debt}
+    """After a batch run, let the paused gangs search again if all other gangs could."""
+    state.paused_gangs = {
+        one for one in state.paused_gangs if state.gang_visits >= VISITS_PER_BATCH and one in state.waiting
+    }
 
 
 def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> list[Part]:
     """The offers that hold the whole gang, each cut to its tasks; empty if there are none. Allocates nothing."""
-    owed = state.gang_visits.get(team := state.team_of(client), 0)
-    if owed >= VISITS_PER_BATCH or client in state.paused_gangs or not wanted.is_untouched:
+    if state.gang_visits >= VISITS_PER_BATCH or client in state.paused_gangs or not wanted.is_untouched:
         return []
     missing = [demand.count for demand in wanted.demands]
     parts: list[Part] = []
     visits = 0
     claimed = {pool: None for pool, claim in state.claims.items() if claim.client is client and pool in state.open}
     for pool in chain(claimed, (pool for pool in state.open if pool not in claimed)):
-        if team and visits >= MAX_SEARCH_VISITS:
-            break
         offer = state.offer_for(client, pool)
         visits += 1 if isinstance(offer, str) else len(missing) + wanted.constraint_work
         if not isinstance(offer, str) and (part := _part(state, client, wanted, (pool, offer), missing)) is not None:
             parts.append(part)
-            visits += VISITS_PER_PART if team else 0
             _charge(state, client, part[1], 1)
-            if state.filled is not None and pool not in state.filled.of_team.get(client.team, ()):
-                state.filled.planned += state.filled.would_fill(client.team, pool, part[1])
             missing = [count - placed for count, placed in zip(missing, part[2], strict=True)]
             if not any(missing):
                 break
-    state.gang_visits[team] = owed + visits
-    if any(missing) and owed + visits >= VISITS_PER_BATCH:
+    state.gang_visits += visits
+    if any(missing) and state.gang_visits >= VISITS_PER_BATCH:
         state.paused_gangs.add(client)
     for _, bundle, _ in parts:
         _charge(state, client, bundle, -1)
-    if state.filled is not None:
-        state.filled.planned = 0
     return [] if any(missing) else parts
 
 
@@ -87,5 +72,3 @@ def _charge(state: AllocatorState, client: RoleMember, bundle: Bundle, sign: int
     """Count a planned offer against the quotas, or take that back. The role's own reservations count already."""
     if client.account is not None:
         client.account.charge(state.kinds.vector(bundle[0] - bundle[0].reserved(client.account.role)), sign)
-    if state.filled is not None:
-        state.filled.teams.charge(client, state.kinds.vector(bundle[0].unreserved()), sign)

@@ -66,11 +66,8 @@ class RoleMember(Node):
         "filters",
         "framework_id",
         "holds",
-        "is_resting",
         "role",
         "scopes",
-        "team",
-        "top_role",
         "unanswered",
         "waits_since",
         "wanted",
@@ -81,17 +78,12 @@ class RoleMember(Node):
         self.framework_id = framework_id
         self.role = role
         parts = role.split("/")
-        self.top_role = parts[0]
-        self.team = ""
-        """The team for whose default limit its holdings count (team_book.py); empty if there is none."""
         self.scopes = frozenset(["*", *("/".join(parts[:n]) for n in range(1, len(parts) + 1))])
         """The roles whose reservations it may use, and REVOCABLE if it takes such resources."""
         self.account: Account | None = None
         """The quota account that its holdings are charged to; None while no role has a quota."""
         self.holds = 0
         """The number of agents on which it holds resources; changed only by AgentPool."""
-        self.is_resting = False
-        """Whether it waits for a seat; changed only by Seats."""
         self.filters: dict[AgentId, list[Filter]] = {}
         """Its filters, by agent; changed only by FilterBook."""
         self.wanted: Wanted | None = None

@@ -9,11 +9,10 @@ its total. (Mesos: hierarchical.cpp `__generateOffers`, which has quotas for top
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 from ...protocol.ids import Role
 from ...protocol.messages.quotas import Quota
-from ...protocol.resources.bundle import MILLI
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.validation.quotas import lineage
 from .vectors import Kinds, Vector
@@ -22,30 +21,6 @@ UNLIMITED = 1 << 62
 """More than any cluster has."""
 
 Charges: TypeAlias = "tuple[tuple[Account, Vector], ...]"
-
-
-class DefaultLimit(NamedTuple):
-    """The limit of top-level roles on each regular kind for which their quota names none, and of teams (team_book.py).
-    A team has the name of a top-level role."""
-
-    roles: frozenset[str]
-    permille: int
-    """Of the cluster's total. The limit is rounded up to a whole unit, and is at least what the role is guaranteed."""
-    teams: Mapping[str, str]
-    """Principal -> its team."""
-    owners: Mapping[str, str]
-    """Top-level role -> the team whose role it is. A role that teams only share is left out."""
-
-    def share_of(self, total: int) -> int:
-        """The limit on a kind of which there are `total` thousandths."""
-        return -(-total * self.permille // (1_000 * MILLI)) * MILLI
-
-    def team_of(self, principal: str, top_role: str) -> str:
-        """The team for which the principal's work counts: its own or else that of the role. Empty: none."""
-        return self.teams.get(principal) or (top_role if top_role in self.roles else "")
-
-
-NO_DEFAULT_LIMIT = DefaultLimit(frozenset(), 1_000, {}, {})
 
 
 class Meter:
@@ -185,21 +160,12 @@ class Account:
 class QuotaBook:
     """The accounts of all roles with a quota. It starts without any consumption, and is replaced when quotas change.
 
-    With `is_paused`, every limit is 0, apart from the default limit: that grows with the agents that have reported.
+    With `is_paused`, every limit is 0.
     """
 
-    def __init__(
-        self,
-        quotas: Mapping[Role, Quota],
-        kinds: Kinds,
-        is_paused: bool = False,
-        default_limit: DefaultLimit = NO_DEFAULT_LIMIT,
-    ) -> None:
+    def __init__(self, quotas: Mapping[Role, Quota], kinds: Kinds, is_paused: bool = False) -> None:
         self.is_paused = is_paused
-        quotas = {role: Quota(role) for role in map(Role, default_limit.roles)} | dict(quotas)
         named = {name for quota in quotas.values() for name in (*quota.guarantees, *quota.limits)}
-        regular = {name for name, place in kinds.index.items() if place not in kinds.lent}
-        named |= regular if default_limit.roles else set()
         self.places = {name: place for name, place in kinds.index.items() if name in named}
         """The metered kinds. A kind that no agent has needs no meter."""
         self.root = Account(Quota(Role("")), None, self.places, False)
@@ -207,18 +173,6 @@ class QuotaBook:
         for role in sorted(quotas):
             self.accounts[role] = Account(quotas[role], self.account_of(role), self.places, is_paused)
         self.guaranteed = [account for account in self.accounts.values() if account.guaranteed]
-        self._default_limit = default_limit
-        self.guarantees = {
-            role: {meter.place: meter.headroom for meter in self.accounts[role].meters} for role in default_limit.roles
-        }
-        """Role with the default limit -> its guarantee of each kind, including those below it."""
-        self.by_default = {
-            meter: meter.headroom
-            for role in default_limit.roles
-            for name, meter in zip(self.places, self.accounts[role].meters, strict=True)
-            if name in regular and name not in quotas[Role(role)].limits
-        }
-        """The meters with the default limit -> their guarantees, including those below them."""
         self.is_holding_back = False
         """Whether an offer was cut or withheld since all agents were last visited."""
         self._idle: dict[str, Charges] = {}
@@ -231,10 +185,6 @@ class QuotaBook:
     def set_totals(self, totals: Vector) -> None:
         for meter in self.root.meters:
             meter.limit = totals[meter.place]
-
-    def set_default_limits(self, totals: Vector) -> None:
-        for meter, guarantee in self.by_default.items():
-            meter.limit = max(guarantee, self._default_limit.share_of(totals[meter.place]))
 
     def hand_over(self, agent: str, account: Account, vector: Vector) -> bool:
         """Note that a framework of `account` now holds `vector` on the agent, if that is exactly the agent's idle

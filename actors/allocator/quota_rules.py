@@ -18,7 +18,6 @@ from .vectors import Kinds, Vector
 ESSENTIAL = (0, 1)
 """The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""
 KEPT_FOR = "are kept for the guarantees of"
-BY_DEFAULT = "the default among teams; an operator can allow more with `quota set --limit`"
 
 
 def idle_charges(book: QuotaBook, pool: AgentPool, kinds: Kinds) -> Charges:
@@ -80,12 +79,9 @@ def quota_text(book: QuotaBook, account: Account, wanted: Vector) -> str:
     for holder in reversed(account.chain[1:]):
         limit, consumed = holder.meters[at].limit, holder.meters[at].consumed
         if limit - consumed <= room:
-            text = f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
-            if holder.meters[at] in book.by_default:
-                return f"{text}, {BY_DEFAULT}"
             if book.is_paused:
                 return f"role '{holder.role}' has a limit, and not all agents have told the new leader what it consumes"
-            return text
+            return f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
     others = [one for one in book.guaranteed if one not in account.chain and one.meters[at].headroom]
     kept = ", ".join(f"'{one.role}' ({name}:{scalar_text(one.meters[at].headroom)})" for one in others[:3])
     if not kept:

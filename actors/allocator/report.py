@@ -7,11 +7,11 @@ from operator import add
 
 from ...protocol.ids import FrameworkId, Role
 from ...protocol.resources.bundle import total as sum_of
-from .agent_pool import AgentPool, Bundle
+from .agent_pool import AgentPool
 from .interface import Refusal
 from .nodes import FrameworkState, Group, RoleMember, RoleNode
-from .quota_book import Account, QuotaBook
-from .quota_rules import ESSENTIAL, idle_charges, quota_text, within_quota
+from .quota_book import QuotaBook
+from .quota_rules import idle_charges, quota_text
 from .role_tree import RoleTree
 from .state import AllocatorState
 from .suitability import Suitability
@@ -51,8 +51,6 @@ def explain(state: AllocatorState, framework: FrameworkId, now_us: int) -> list[
                 reason, text = "constraint", unmet
             if reason == "share" and ranges.is_outranked(known.clients[role]):
                 reason, text = "priority", "it is open to the framework; higher priorities in its role go first"
-            elif reason == "share" and known.clients[role].top_role in state.last_teams:
-                text = "it is open to the framework; its team goes last, because its offers kept other teams waiting"
             refusals.append(Refusal(pool.agent_id, role, reason, text))
     return refusals
 
@@ -71,8 +69,6 @@ def _why(
         return "demand", "its unanswered offers and its launches make up all that it asked for"
     if framework.is_full:
         return "hoarding", "its unanswered offers hold as much of the cluster as they may"
-    if client.is_resting:
-        return "inactive-framework", "its team has so many waiting frameworks, roles or shapes that they take turns"
     if not any(pool.free_vector):
         return "taken", f"nothing is free: {_holders(pool)}"
     bundle = pool.offerable(client)
@@ -86,9 +82,7 @@ def _why(
     obstacle = state.offer_for(client, pool)
     if obstacle == "quota" and state.book is not None and client.account is not None:
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()
-        return "quota", _team_text(state, client, client.account, pool, bundle) or quota_text(
-            state.book, client.account, wanted
-        )
+        return "quota", quota_text(state.book, client.account, wanted)
     if obstacle == "claimed":
         return "claimed", f"what is free is kept for a waiting task in role '{state.claims[pool].client.role}'"
     if obstacle == "hoarding":
@@ -104,21 +98,6 @@ def _why(
     if client.wanted is not None and client.wanted.is_gang:
         return "gang", "a part of its gang fits here; nothing is offered until all of it fits somewhere"
     return "share", "it is open to the framework; others with a smaller share go first"
-
-
-def _team_text(state: AllocatorState, client: RoleMember, account: Account, pool: AgentPool, bundle: Bundle) -> str:
-    """Which limit of the client's team withholds `bundle`; empty if the quotas of its role do."""
-    allowed, filled = within_quota(account, bundle, state.kinds), state.filled
-    if filled is None or allowed is None or not state.is_useful(client, allowed[1]):
-        return ""
-    least = (
-        [place in ESSENTIAL for place in range(len(allowed[1]))] if client.wanted is None else client.wanted.smallest()
-    )
-    if text := filled.teams.text(client, least):
-        return text
-    return (
-        filled.text(client.team) if filled.is_barred(client, pool, allowed) else filled.teams.text(client, allowed[1])
-    )
 
 
 def _holders(pool: AgentPool) -> str:
@@ -154,16 +133,11 @@ def check(state: AllocatorState) -> None:
     _check_roles(state.tree, zero)
     if state.book is not None:
         _check_book(state, state.book)
-    if state.book is not None and (kept := state.filled) is not None and (fresh := state.count_teams(state.book)):
-        assert (fresh.of_team, fresh.hosts.keys()) == (kept.of_team, kept.hosts.keys())
-        assert (fresh.teams.usable, fresh.teams.held) == (kept.teams.usable, kept.teams.held)
-        assert fresh.teams.reserved == kept.teams.reserved
 
 
 def _check_book(state: AllocatorState, book: QuotaBook) -> None:
-    fresh = QuotaBook(state.quotas, state.kinds, book.is_paused, state.default_limit)
+    fresh = QuotaBook(state.quotas, state.kinds, book.is_paused)
     fresh.set_totals(state.totals)
-    fresh.set_default_limits(state.totals)
     for client in state.tree.clients():
         assert client.account is book.account_of(client.role)
         fresh.account_of(client.role).charge(client.amounts)

@@ -1,19 +1,18 @@
 """One allocation run: assigns the free resources of each agent to clients.
 
 Agents are visited in random order. The first eligible client (role_tree.py) gets all that it may use on the agent, then
-the next client, while anything allocatable is left. Roles below their guarantee go first, and teams with idle
-offers last. (Mesos: hierarchical.cpp `__generateOffers`)
+the next client, while anything allocatable is left. Roles below their guarantee go first.
+(Mesos: hierarchical.cpp `__generateOffers`)
 """
 
 from __future__ import annotations
 
 import random
-from collections import Counter
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator
 
 from ...protocol.resources.details import REVOCABLE
 from .agent_pool import AgentPool, Bundle
-from .gangs import VISITS_PER_RUN, Part, place_gang, repay
+from .gangs import VISITS_PER_RUN, Part, place_gang
 from .interface import Allocation
 from .nodes import RoleMember
 from .quota_rules import OwedRoles
@@ -31,40 +30,21 @@ PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are first removed from the order."""
 LARGE_RUN_AGENTS = 100
 """A run with at least this many agents does not shuffle them if no client can use any."""
-REFUSALS_PER_RUN, REFUSALS_PER_AGENT = 10_000, 10
-"""Among several teams, how often one run examines a team's clients in vain, counted in their seats (seats.py), and how
-much more for each of its agents. After that, each is examined once more."""
 _UNRESERVED = frozenset("*")
 
 
 def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) -> list[Allocation]:
     """Make all possible offers on `candidates`, which are open agents. Reorders `candidates`."""
-    offers: list[Allocation] = []
-    if state.last_teams and (last := [state.tree.roles[team] for team in state.last_teams if team in state.tree.roles]):
-        for node in last:
-            state.tree.leave(node)
-        offers = _run(state, candidates, rng, state.last_teams)
-        for node in last:
-            if node.order:
-                state.tree.enter(node)
-        candidates = [pool for pool in candidates if pool in state.open]
-    return offers + _run(state, candidates, rng, ()) if candidates else offers
-
-
-def _run(
-    state: AllocatorState, candidates: list[AgentPool], rng: random.Random, absent: Sequence[str]
-) -> list[Allocation]:
-    """Make the offers while the top-level roles `absent` are out of the order."""
-    this = _Run(state, candidates, absent)
+    this = _Run(state, candidates)
     if state.gang_visits:
-        repay(state, VISITS_PER_RUN)
+        state.gang_visits = max(0, state.gang_visits - VISITS_PER_RUN)
     if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
         rng.shuffle(candidates)
     offers, starving = this.offers, this.starving
     first = state.tree.first
     owed, first_owed = ([], first) if this.owed is None else (this.owed.order, this.owed.first)
     move, still_open = state.tree.move, state.open
-    has_rules = bool(state.offer_limit.is_set or this.ranks or state.claims or state.filled)
+    has_rules = bool(state.offer_limit.is_set or this.ranks or state.claims)
     for pool in candidates:
         client = first_owed() if owed else first()
         if client is None:
@@ -91,12 +71,9 @@ class _Run:
     """The state of one run."""
 
     __slots__ = (
-        "_allowance",
-        "_beyond_allowance",
         "_gangs_tried",
         "_may_park",
         "_parked",
-        "_refusals",
         "_without_room",
         "offers",
         "owed",
@@ -105,7 +82,7 @@ class _Run:
         "state",
     )
 
-    def __init__(self, state: AllocatorState, candidates: list[AgentPool], absent: Sequence[str]) -> None:
+    def __init__(self, state: AllocatorState, candidates: list[AgentPool]) -> None:
         self.state = state
         self.offers: list[Allocation] = []
         self._may_park = len(candidates) >= PARK_FROM_AGENTS
@@ -113,18 +90,10 @@ class _Run:
         """Clients that can use none of the agents. They are out of the order until the end of the run."""
         self._without_room: list[RoleMember] = []
         """The same for clients from which the quotas keep all unreserved resources."""
-        self._allowance = REFUSALS_PER_RUN + REFUSALS_PER_AGENT * len(candidates)
-        self._refusals: Counter[str] = Counter()
-        self._beyond_allowance: list[RoleMember] = []
-        """The same for clients that were refused beyond their team's allowance."""
         self._gangs_tried: set[RoleMember] = set()
         self.ranks = _ranks(state) if state.prioritized else {}
         self.starving = starving_clients(state)
         self.owed = OwedRoles(state.book, state.tree) if state.book is not None and state.book.guaranteed else None
-        if absent:
-            self.starving = [client for client in self.starving if client.top_role not in absent]
-            if self.owed is not None:
-                self.owed.order = [one for one in self.owed.order if one[1].partition("/")[0] not in absent]
 
     def visit(self, pool: AgentPool, only_reserved: bool = False) -> None:
         """Offer the free resources of one agent to the clients, in order."""
@@ -172,7 +141,7 @@ class _Run:
 
     def _choose(self, pool: AgentPool, only_reserved: bool) -> tuple[RoleMember, list[Part]] | None:
         """The first client that may get anything on the agent, and what it gets: for a gang, also on other agents."""
-        found, without_room, known = None, [], len(self._beyond_allowance)
+        found, without_room = None, []
         for client in self._contenders(pool, only_reserved):
             offer = self.state.offer_for(client, pool)
             if isinstance(offer, str):
@@ -181,23 +150,11 @@ class _Run:
             elif not (self.ranks and self._yields(client, pool)) and (parts := self._parts(client, pool, offer)):
                 found = client, parts
                 break
-            if self.state.seats.counted and self._count(client):
-                self._beyond_allowance.append(client)
-        if len(self._beyond_allowance) > known:
-            for client in self._beyond_allowance[known:]:
-                self.state.tree.leave(client)
-            self.starving[:] = [client for client in self.starving if client.entry is not None]
         for client in without_room:
             if client.entry is not None and self.state.has_no_room(client):
                 self.state.tree.leave(client)
                 self._without_room.append(client)
         return found
-
-    def _count(self, client: RoleMember) -> bool:
-        """Charge the client's team for examining it. Returns whether that is beyond the allowance."""
-        team, seats = self.state.seats.counted.get(client, ("", 0))
-        self._refusals[team] += seats
-        return self._refusals[team] > self._allowance
 
     def _parts(self, client: RoleMember, pool: AgentPool, offer: Bundle) -> list[Part]:
         if client.wanted is None or not client.wanted.is_gang:
@@ -213,7 +170,6 @@ class _Run:
         state = self.state
         for peer in self.ranks.get(state.priority_group(client), ()):
             if state.outranks(peer, client) and peer.entry is not None:
-                self._count(peer)
                 is_refused = isinstance(state.offer_for(peer, pool), str)
                 if not (is_refused or state.suitability.exclusion(peer.wanted, pool.agent_id)):
                     return True
@@ -222,18 +178,14 @@ class _Run:
     def finish(self, candidates: list[AgentPool]) -> None:
         """Put the parked clients back. Those without room may still get their reservations."""
         state = self.state
-        self._put_back((*self._parked, *self._without_room))
+        for client in (*self._parked, *self._without_room):
+            if state.may_compete(client):
+                state.tree.enter(client)
         self._may_park = False
         for pool in filter(state.open.__contains__, candidates) if self._without_room else ():
             if not pool.is_plain:
                 self.visit(pool, only_reserved=True)
-        self._put_back(self._beyond_allowance)
         state.runs += bool(self.offers)
-
-    def _put_back(self, clients: Sequence[RoleMember]) -> None:
-        for client in clients:
-            if self.state.may_compete(client):
-                self.state.tree.enter(client)
 
     def _contenders(self, pool: AgentPool, only_reserved: bool) -> Iterator[RoleMember]:
         """Yield the candidate clients in allocation order. The state must not change during the iteration."""

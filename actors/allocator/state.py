@@ -16,17 +16,13 @@ from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.resources.details import REVOCABLE
 from .agent_pool import AgentPool, Bundle
 from .claims import Claim
-from .filled_hosts import FilledHosts
 from .filters import FilterBook
-from .idle_offers import IdleOffers
 from .nodes import FrameworkState, RoleMember
 from .outstanding_limit import OutstandingOfferLimit
-from .quota_book import NO_DEFAULT_LIMIT, UNLIMITED, QuotaBook
+from .quota_book import UNLIMITED, QuotaBook
 from .quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from .role_tree import RoleTree
-from .seats import Seats
 from .suitability import Suitability
-from .team_book import TeamBook
 from .vectors import Kinds, Vector
 
 
@@ -55,11 +51,8 @@ class AllocatorState:
         self.runs = 0
         """Counts the runs that made offers."""
         self.quotas: dict[Role, Quota] = {}
-        self.default_limit = NO_DEFAULT_LIMIT
         self.book: QuotaBook | None = None
-        """None while no role has a quota or the default limit."""
-        self.filled: FilledHosts | None = None
-        """None while no role has the default limit."""
+        """None while no role has a quota."""
         self.claims: dict[AgentPool, Claim] = {}
         self.borrowers: dict[FrameworkId, None] = {}
         """The known frameworks that take revocable resources."""
@@ -67,18 +60,12 @@ class AllocatorState:
         """The known frameworks with a priority other than 0."""
         self.are_roles_teams: Callable[[], bool] = lambda: False
         """Whether only the members of a team can use its role."""
-        self.team_of: Callable[[RoleMember], str] = lambda _client: ""
-        """The team for which the work of searching for a client counts; empty unless there are several."""
-        self.seats = Seats()
-        self.idle = IdleOffers()
-        self.last_teams: list[str] = []
-        """The top-level roles that went last in the latest allocation, because of their idle offers."""
         self.suitability = Suitability(lambda _demand, _agent: None)
         """The master replaces its `unmet`, because only the master knows the agents' host names."""
-        self.gang_visits: dict[str, int] = {}
-        """Team -> the visits of its searches for gangs that are not repaid yet (gangs.py)."""
+        self.gang_visits = 0
+        """The visits of searches for gangs that are not repaid yet (gangs.py)."""
         self.paused_gangs: set[RoleMember] = set()
-        """Their failed searches used up their teams' visits. Otherwise they would do so again before any other gang."""
+        """Their failed searches used up the visits. Otherwise they would do so again before any other gang."""
         self._is_stale = False
         """`totals` differ from those that the tree is ordered by."""
         self._min_millicpus = min_millicpus
@@ -94,9 +81,6 @@ class AllocatorState:
 
     def may_compete(self, client: RoleMember) -> bool:
         """Whether `client` is eligible for offers."""
-        return not client.is_resting and self._asks(client)
-
-    def _asks(self, client: RoleMember) -> bool:
         state = self.frameworks[client.framework_id]
         return (
             state.is_active
@@ -147,9 +131,8 @@ class AllocatorState:
         return wants and not any(one.resources.contains(resources) for one in client.filters.get(agent, ()))
 
     def room(self, client: RoleMember) -> list[int]:
-        """How much more of each unreserved kind the quotas and the limit of its team allow `client`."""
-        room = [UNLIMITED] * len(self.totals) if client.account is None else client.account.room(self.kinds.zero)
-        return room if self.filled is None else list(map(min, room, self.filled.teams.room(client)))
+        """How much more of each unreserved kind the quotas allow `client`."""
+        return [UNLIMITED] * len(self.totals) if client.account is None else client.account.room(self.kinds.zero)
 
     def has_no_room(self, client: RoleMember) -> bool:
         """Whether `room` keeps all unreserved resources from the client, or so much that none of its tasks fits."""
@@ -166,16 +149,11 @@ class AllocatorState:
         if not self.is_useful(client, whole[1]):
             return "too-small"
         if self.claims and (claim := self.claims.get(pool)) is not None and claim.binds(client):
-            kept = claim.vector
-            if self.filled is not None and client.team != claim.client.team:
-                kept = self.filled.kept(claim, pool)
-            bundle = claim.beside(kept, pool, whole, self.kinds)
+            bundle = claim.beside(pool, whole, self.kinds)
             if not self.is_useful(client, bundle[1]) or is_useless(bundle, (at for at in ESSENTIAL if whole[1][at])):
                 return "claimed"
         if client.account is not None and self.book is not None:
             cut = within_quota(client.account, bundle, self.kinds)
-            if self.filled is not None and cut is not None:
-                cut = self.filled.cut(client, pool, cut)
             if cut is not bundle:
                 self.book.is_holding_back = True
                 if cut is None or not self.is_useful(client, cut[1]):
@@ -204,21 +182,9 @@ class AllocatorState:
         if client is None:
             client = state.clients[role] = self.tree.add_client(framework, role)
             client.account = None if self.book is None else self.book.account_of(role)
-            client.team = self.default_limit.team_of(state.principal, client.top_role)
             if state.takes_revocable:
                 client.scopes |= {REVOCABLE}
         return client
-
-    def set_principal(self, state: FrameworkState, principal: str) -> None:
-        """Set the owner of a framework, and so the team of its clients."""
-        is_new, state.principal, has_moved = state.principal != principal, principal, False
-        if is_new:
-            self.settle_all(state)  # the seats are those of its team
-        for client in state.clients.values():
-            before, client.team = client.team, self.default_limit.team_of(principal, client.top_role)
-            has_moved |= client.team != before and client.holds > 0
-        if has_moved and self.book is not None:  # agents had reported its tasks before it was known
-            self.open_book(self.book.is_paused)
 
     def settle(self, client: RoleMember) -> None:
         """Let `client` compete if it is eligible. Remove it if it is no longer needed and holds no resources."""
@@ -228,10 +194,7 @@ class AllocatorState:
         if client.role not in state.roles:
             client.wanted = None
             self.filters.drop_client(client)
-        asks = self._asks(client)
-        if (team := self.team_of(client) if asks else "") or self.seats.counted:
-            self.seats.update(client, team)
-        if not asks or client.is_resting:
+        if not self.may_compete(client):
             self.tree.leave(client)
         elif client.entry is None:
             self.tree.enter(client)
@@ -263,8 +226,6 @@ class AllocatorState:
             self.open.pop(pool, None)
         if self.book is not None:
             self.count_idle(pool)
-            if self.filled is not None:
-                self.filled.count(pool)
             self.all_dirty |= self.book.is_holding_back  # what was returned here may be offered on any agent
 
     def count_idle(self, pool: AgentPool) -> None:
@@ -274,29 +235,16 @@ class AllocatorState:
 
     def open_book(self, is_paused: bool) -> None:
         """Count all consumption again, after the quotas or the kinds have changed."""
-        is_needed = self.quotas or self.default_limit.roles
-        self.book = book = QuotaBook(self.quotas, self.kinds, is_paused, self.default_limit) if is_needed else None
+        self.book = book = QuotaBook(self.quotas, self.kinds, is_paused) if self.quotas else None
         for client in self.tree.clients():
-            client.team = self.default_limit.team_of(self.frameworks[client.framework_id].principal, client.top_role)
             client.account = None if book is None else book.account_of(client.role)
             if client.account is not None:
                 client.account.charge(client.amounts)
-        self.filled = None if book is None else self.count_teams(book)
         if book is not None:
             book.set_totals(self.totals)
-            book.set_default_limits(self.totals)
             for pool in self.agents.values():
                 self.count_idle(pool)
         self.all_dirty = True
-
-    def count_teams(self, book: QuotaBook) -> FilledHosts | None:
-        """Count from the beginning what each team holds and fills; None if there is no default limit."""
-        if not self.default_limit.roles:
-            return None
-        filled = FilledHosts(book, TeamBook(book, self.quotas, self.default_limit, self.kinds), self.claims, self.kinds)
-        for pool in self.agents.values():
-            filled.count(pool)
-        return filled
 
     def resize(self, pool: AgentPool, total: Resources, attributes: Attributes) -> None:
         """Change an agent's total resources and its attributes."""
@@ -339,12 +287,10 @@ class AllocatorState:
         return tuple(self.totals[lent.get(place, place)] for place in range(len(self.totals))) if lent else self.totals
 
     def refresh(self) -> None:
-        """Sort the tree, and set the default limits, by the current totals."""
+        """Sort the tree by the current totals."""
         if self._is_stale:
             self._is_stale = False
             self.tree.refresh(self._shared_totals())
-            if self.book is not None:
-                self.book.set_default_limits(self.totals)
             if self.offer_limit.is_set:
                 for state in list(self.frameworks.values()):
                     self._weigh(state)
@@ -356,8 +302,6 @@ class AllocatorState:
         resources, vector = bundle
         book, account = self.book, client.account
         pool.take(client, resources, vector)
-        if self.filled is not None:
-            self.filled.grant(pool, client.team, bundle)
         if book is None or account is None or pool.is_plain or (roles := resources.roles()) == {"*"}:
             self.tree.charge(client, vector, 1)
         elif roles == {client.role} and book.hand_over(pool.agent_id, account, vector):

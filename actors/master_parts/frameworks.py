@@ -33,7 +33,7 @@ from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..sharing.team_bounds import labels_error, role_levels_error
+from ..sharing.principal_limits import items_error
 from .offers import Offers
 from .portions import PortionedWork
 from .proposals import Operation, Request
@@ -165,7 +165,7 @@ class Frameworks:
                 if isinstance(command, AdmitFramework | UpdateFramework) and operation.subject != subject:
                     yield command.info
 
-        return labels_error(self.cluster, info, old) or role_levels_error(self.cluster, info, pending(), old)
+        return items_error(self.cluster, info, pending(), old)
 
     def _is_admitted(self, owner: Principal, operation_id: str) -> bool:
         own = self.cluster.frameworks_of.get(owner, ())
@@ -176,13 +176,9 @@ class Frameworks:
         of an admission is never refused, because its framework may have taken the last place."""
         pending = self.registry.pending
         count = len(self.cluster.frameworks) + pending.count(AdmitFramework, CreateJob)
-        access, limit = self.cluster.access, self.settings.max_frameworks
-        owners = (one.info.principal for one in self.cluster.frameworks.values())
-        is_full = access.is_full_for(owner, count, limit, owners) if access.team_count > 1 else count >= limit
+        is_full = count >= self.settings.max_frameworks
         if not is_full or pending.about(subject) is not None or self._is_admitted(owner, operation_id):
             return None
-        if count < limit:
-            return "Your team has half of the frameworks that the other teams leave (max_frameworks): tear one down"
         return f"This cluster has {count} frameworks, its limit (max_frameworks): tear one down, or raise the limit"
 
     def _subscribe_again(self, ctx: Context, request: Request, message: Subscribe) -> None:

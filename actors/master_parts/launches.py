@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec import msgpack
 from msgspec.structs import replace
 
 from ...protocol.access import command_of
@@ -36,26 +35,20 @@ from ..allocator.interface import Allocation
 from ..reservations.master_operations import ResourceOperations
 from ..reservations.rules import shared_volumes_error
 from ..sharing.sites import KIND_LABEL
-from ..sharing.team_bounds import TeamPorts
 from .offers import Offers
 from .postponed import Begun
 from .reconciliation import known
 from .sessions import Sessions
 from .tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from .tables.offer_table import Outstanding, offers_error
+from .tables.offer_table import offers_error
 from .tables.term_tables import TermTables
 
 TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""
 FEW_TASKS = 4
 """The resources of a launch with more tasks are subtracted together."""
-MAX_REPEATED_BYTES = 4 << 20
-"""Among several teams, the framework's info and secrets in all orders of one accept. Each launch is one order."""
-TOO_MANY_LAUNCHES = "Each launch sends the framework's info and secrets again; put the tasks into fewer launches"
 OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
-FULL_REFUSE_US = 1_000_000
-"""The least filter after a launch for which its team had no memory. A scheduler would otherwise retry at once."""
 
 _NOTHING = Resources()
 _VOIDED = {
@@ -68,16 +61,13 @@ _VOIDED = {
 class _Grant:
     """The offers that an accept uses, no longer outstanding: their agent, their role, and what is left of them."""
 
-    __slots__ = ("agent", "is_full", "offered", "origin", "ports", "repeated_bytes", "rest", "role")
+    __slots__ = ("agent", "offered", "origin", "rest", "role")
 
     def __init__(self, agent: AgentEntry, role: Role, rest: Resources) -> None:
         self.agent = agent
         self.role = role
         self.offered = self.rest = rest
         self.origin: LaunchOrigin | None = None
-        self.ports: TeamPorts | None = None
-        self.is_full = False
-        self.repeated_bytes = 0
 
 
 class _Void:
@@ -134,13 +124,11 @@ class Launches:
 
     def use(self, ctx: Context, framework: FrameworkEntry, message: Accept, room: int) -> None:
         """Launch tasks on validated offers, and return the unused resources."""
-        grant, oldest = self._take(ctx, framework, message)
+        grant = self._take(ctx, framework, message)
         agent_id, role = grant.agent.agent_id, grant.role
         later = self._go_through(ctx, framework, message.operations, room, grant)
         offered, rest = grant.offered, grant.rest
         refuse_us = validation.refuse_us(message.filters)
-        if grant.is_full:
-            refuse_us = max(refuse_us, FULL_REFUSE_US)
         if rest is offered or not self.backoff.is_at_ease(framework.framework_id):
             self.offers.answered(ctx, framework, rest is not offered, refuse_us)
         if rest is not offered and (used := offered - rest):
@@ -148,12 +136,10 @@ class Launches:
             self.allocator.accepted(framework.framework_id, agent_id, role, used)
         if later:
             allocation = Allocation(framework.framework_id, agent_id, role, rest)
-            self.offers.idle.returned(ctx, oldest, rest)
             offer = self.outstanding.issue(allocation, grant.agent.info, (), ctx.now_us, is_accepted=True)
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
             self.sessions.go_on_later(ctx, framework, replace(message, offer_ids=(offer.offer_id,), operations=later))
         elif rest:
-            self.offers.idle.returned(ctx, oldest, rest)
             until_us = ctx.now_us + refuse_us if refuse_us else 0
             self.allocator.recover(framework.framework_id, agent_id, role, rest, until_us)
             self.offers.want_allocation(ctx)
@@ -180,8 +166,8 @@ class Launches:
             self.offers.answered(ctx, framework, used=False, refuse_us=0)
         self._go_through(ctx, framework, message.operations, MAX_GANG_TASKS, void)
 
-    def _take(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> tuple[_Grant, Outstanding]:
-        """Remove the accepted offers. Returns their sum, and the oldest of them."""
+    def _take(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
+        """Remove the accepted offers. Returns their sum."""
         taken = [one for one in map(self.outstanding.take, message.offer_ids) if one is not None]
         offers = [outstanding.offer for outstanding in taken]
         first = offers[0]
@@ -190,7 +176,7 @@ class Launches:
         if self.term.keeps_history:
             offered_us = taken[0].expires_us - self.outstanding.timeout_us
             grant.origin = _launch_origin(ctx, framework, first.offer_id, offered_us)
-        return grant, taken[0] if len(taken) == 1 else min(taken, key=lambda one: one.expires_us)
+        return grant
 
     def _void(self, framework: FrameworkEntry, message: Accept, problem: str) -> _Void:
         """The error to report for each task of an accept whose offers are invalid."""
@@ -224,7 +210,7 @@ class Launches:
             room = max(0, room - len(tasks))
             if isinstance(place, _Grant):
                 problem = self._group_error(framework, place, launch) if tasks and tasks[0].group else None
-                is_limited = self.limits.are_set or self.cluster.access.enforced
+                is_limited = framework.usage is not None or self.cluster.access.enforced
                 launch_tasks = self._launch_within_limit if is_limited else self._launch
                 refused, text = launch_tasks(ctx, framework, place, tasks, problem)
             else:
@@ -263,12 +249,8 @@ class Launches:
     def _launch_within_limit(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
     ) -> tuple[int, str]:
-        """Like `_launch`, but drop the tasks beyond the team's limits, and those that would start a preempted executor
-        again. A group is dropped whole."""
-        if grant.repeated_bytes >= MAX_REPEATED_BYTES:
-            return self._drop(
-                ctx, framework, _Void(grant.agent.agent_id, Reason.TASK_INVALID, TOO_MANY_LAUNCHES), tasks
-            )
+        """Like `_launch`, but drop the tasks beyond their owner's limits, and those that would start a preempted
+        executor again. A group is dropped whole."""
         mine = grant.agent.executors.get(framework.framework_id, {})
         ending = {name for name, entry in mine.items() if entry.preempted_until_us > ctx.now_us}
         if ending and (late := [task for task in tasks if task.executor_id in ending]):
@@ -279,16 +261,11 @@ class Launches:
             refused = self._launch_within_limit(ctx, framework, grant, rest, group_problem)[0] if rest else 0
             return refused + self._drop(ctx, framework, void, late)[0], void.text
         room = self.limits.task_room(framework.info.principal)
-        if self.cluster.access.enforced:
-            fitting = self.cluster.memory.take_task_room(framework, grant.agent, tasks[:room], ctx.now_us)
-            if fitting < min(room, len(tasks)):
-                room, grant.is_full = fitting, True
         room = 0 if room < len(tasks) and tasks[0].group else room
         refused, text = self._launch(ctx, framework, grant, tasks[:room], group_problem)
         if room >= len(tasks):
             return refused, text
-        problem = f"The task would exceed max_tasks_per_principal ({self.settings.max_tasks_per_principal})"
-        problem = self.cluster.memory.full_text if grant.is_full else problem
+        problem = f"The task would exceed {self.limits.task_limit_text(framework.info.principal)}"
         self._drop(ctx, framework, _Void(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, problem), tasks[room:])
         return refused + len(tasks) - room, text or problem
 
@@ -323,7 +300,7 @@ class Launches:
                 task = replace(task, queued=False)
             problem = group_problem or self._task_error(framework, grant, task, tasks[0].group, valid)
             if problem is None and is_enforced and not is_judged:
-                denial = self._denial(framework, grant, tasks if task.group else [task], executors)
+                denial = self._denial(framework, grant, tasks if task.group else [task])
                 is_judged = bool(task.group)
             denied = problem is None and denial
             command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
@@ -338,8 +315,6 @@ class Launches:
                 run = Remainder(rest, task.resources) if valid is None and len(tasks) > FEW_TASKS else None
             if problem is None:
                 started.append(task)
-                if grant.ports is not None:
-                    grant.ports.take(task, executors)
                 if rehearsed is None:
                     entry = self._start(ctx, framework, grant, task, first and first[1])
                     first = first or (task, entry)
@@ -388,16 +363,11 @@ class Launches:
         info, number = framework.info, self.cluster.last_number
         order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)
         ctx.send(agent.address, order)
-        if self.cluster.access.team_count > 1:
-            grant.repeated_bytes += len(msgpack.encode((info, secrets)))
 
-    def _denial(
-        self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], running: dict[ExecutorId, ExecutorInfo]
-    ) -> str | None:
+    def _denial(self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch `tasks`, which are one task or one group."""
         errors = (self.cluster.access.launch_error(framework.info, grant.role, one) for one in tasks)
-        ports = grant.ports = grant.ports or TeamPorts(self.cluster, framework, grant.agent, grant.role)
-        return next(filter(None, errors), None) or ports.error(tasks, running)
+        return next(filter(None, errors), None)
 
     def _secrets_error(self, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]) -> str | None:
         """Add the tasks' secrets to `found`. Returns why that is impossible, or None."""
@@ -456,9 +426,7 @@ class Launches:
     ) -> Status:
         """Build the status of a refused launch, and record the refusal for `why` queries."""
         self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
-        framework.refusals.append((ctx.now_us, agent_id, task.task_id, text))
-        if self.cluster.access.enforced:
-            self.cluster.memory.add_past(framework, framework.refusals[-1])
+        self.cluster.add_refusal(framework, (ctx.now_us, agent_id, task.task_id, text))
         return Status(
             task_id=task.task_id,
             state=state,

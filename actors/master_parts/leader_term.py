@@ -142,7 +142,7 @@ class LeaderTerm:
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
         self.quotas = Quotas(tables, self.registry, self.offers)
-        self.authorizer.followers = (self.quotas.follow_access, self.offers.follow_access)
+        self.authorizer.on_change = self.offers.follow_access
         self.preemption = Preemption(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
         self.extensions = Extensions()

@@ -23,7 +23,6 @@ from ..allocator.agent_pool import NOTHING
 from ..allocator.interface import Allocation
 from ..allocator.policy import policy_of
 from ..composition import timer
-from ..sharing.idle_offer_watch import IdleOfferWatch
 from ..sharing.principal_limits import PrincipalLimits
 from .sessions import Sessions
 from .tables.entries import FrameworkEntry
@@ -70,7 +69,6 @@ class Offers:
         self.timers = tables.timers
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
-        self.idle = IdleOfferWatch(tables)
         self.policy = policy_of(tables.allocator)
         self._backoff_us = self._filters_us = 0
         """Deadlines of the timers `backoff` and `filters`, while they are set."""
@@ -82,20 +80,11 @@ class Offers:
         #: the first two principals with a framework in this term; with only one, first offers need no checks
         self._principals: set[Principal] = set()
 
-    def rescind(
-        self,
-        ctx: Context,
-        offer_ids: Iterable[OfferId],
-        reason: str,
-        refuse_until_us: int = 0,
-        is_excused: bool = False,
-    ) -> None:
-        """Rescind offers, and notify their frameworks if connected. Unless `is_excused`, they may count as idle."""
+    def rescind(self, ctx: Context, offer_ids: Iterable[OfferId], reason: str, refuse_until_us: int = 0) -> None:
+        """Rescind offers, and notify their frameworks if connected."""
         told: dict[FrameworkId, list[OfferId]] = {}
         for outstanding in self.outstanding.void(list(offer_ids), reason):
             offer = outstanding.offer
-            if not is_excused:
-                self.idle.returned(ctx, outstanding, offer.resources)
             self.allocator.recover(
                 outstanding.framework_id, offer.agent_id, offer.role, offer.resources, refuse_until_us
             )
@@ -113,16 +102,7 @@ class Offers:
         """Rescind the offers of a closing connection, without notifying the framework."""
         for outstanding in self.outstanding.void(self.outstanding.of_framework(framework.framework_id), "failover"):
             offer = outstanding.offer
-            self.idle.returned(ctx, outstanding, offer.resources)
             self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
-
-    @timer("idle-offers")
-    def check_idle_offers(self, ctx: Context, _rest: str) -> None:
-        """Rescind early the offers of teams that go last, if another team has begun to wait for them. That is not
-        charged: a slow framework could otherwise never leave the last place."""
-        if overdue := list(self.idle.overdue(ctx)):
-            self.rescind(ctx, overdue, "timed-out", is_excused=True)
-            self.want_allocation(ctx)
 
     def use_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
@@ -136,7 +116,7 @@ class Offers:
             self.watch_demand(ctx)
         if framework.lost_roles:
             offers = filter(None, map(self.outstanding.get, self.outstanding.of_framework(name)))
-            self.rescind(ctx, [one.offer.offer_id for one in offers if one.offer.role not in roles], "quota", 0, True)
+            self.rescind(ctx, [one.offer.offer_id for one in offers if one.offer.role not in roles], "quota")
 
     def follow_access(self, ctx: Context) -> None:
         """Apply a new access table to the roles of the connected frameworks."""
@@ -194,7 +174,7 @@ class Offers:
             allocations = self._without_withheld(ctx, allocations)
         if self.backoff:
             allocations = self._withhold(ctx, allocations)
-        if self.limits.are_set:
+        if self.cluster.usages:
             allocations, withheld = self.limits.divide(allocations)
             for one in withheld:
                 self._defer(ctx, one)
@@ -406,9 +386,7 @@ class Offers:
             if outstanding is not None and outstanding.framework_id == framework.framework_id:
                 offer = outstanding.offer
                 self.outstanding.take(offer.offer_id)
-                self.idle.returned(ctx, outstanding, offer.resources)
-                if framework.declined(offer.agent_id, why) and self.cluster.access.enforced:
-                    self.cluster.memory.add_decline(framework, ctx.now_us)
+                framework.declined(offer.agent_id, why)
                 filter_us = refuse_us or (0 if offer.resources.millicpus() else LEFTOVER_REFUSE_US)
                 until_us = ctx.now_us + filter_us if filter_us else 0
                 self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)

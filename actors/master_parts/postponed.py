@@ -55,13 +55,11 @@ class _Queue:
 
 
 class Postponed:
-    """A queue for each framework that has something waiting; teams take turns, and so do the frameworks of each.
-    A team is a value of `Access.home_of`."""
+    """A queue for each framework that has something waiting; the frameworks take turns. The messages of one team
+    (`Access.team_of`) share a limit."""
 
     def __init__(self) -> None:
         self._queues: dict[FrameworkId, _Queue] = {}
-        #: team -> its frameworks that have a queue; both in the order of their turns
-        self._turns: dict[str, dict[FrameworkId, None]] = {}
         self._costs_bytes: Counter[str] = Counter()
         #: the cost of the message taken last, which its rest inherits
         self._taken_bytes = 0
@@ -94,33 +92,25 @@ class Postponed:
         queue.questions = questions
         self._costs_bytes[queue.team] += cost_bytes
         self._queues[framework] = queue
-        self._turns.setdefault(queue.team, {})[framework] = None
         return True
 
     def take(self) -> tuple[FrameworkId, Message] | None:
-        """Pop the next message, in round-robin order of the teams and of their frameworks."""
-        team = next(iter(self._turns), None)
-        if team is None:
+        """Pop the next message, in round-robin order of the frameworks."""
+        framework = next(iter(self._queues), None)
+        if framework is None:
             return None
-        own = self._turns.pop(team)
-        del own[framework := next(iter(own))]
         queue = self._queues.pop(framework)
         message, self._taken_bytes = queue.messages.popleft()
         queue.questions -= _questions(message)
         self._deduct(queue.team, self._taken_bytes)
         if queue.messages:
-            self._queues[framework], own[framework] = queue, None
-        if own:
-            self._turns[team] = own
+            self._queues[framework] = queue
         return framework, message
 
     def forget(self, framework: FrameworkId) -> None:
         """Discard the queue of a disconnected framework."""
         queue = self._queues.pop(framework, None)
         if queue is not None:
-            del self._turns[queue.team][framework]
-            if not self._turns[queue.team]:
-                del self._turns[queue.team]
             self._deduct(queue.team, sum(cost_bytes for _, cost_bytes in queue.messages))
 
     def _deduct(self, team: str, cost_bytes: int) -> None:

@@ -26,10 +26,6 @@ MAX_QUESTIONS_BYTES = 32 << 20
 """Limit on the memory of all such requests of one principal and its team, however many frameworks it has."""
 QUESTION_BYTES = 170
 """The memory of a queued question, without the characters of its ids."""
-HTTP_ANSWER_US, HTTP_BURST_US = 200, 200_000
-"""Among several teams: the time between two answers to a team's frameworks of Mesos' API, and how much unused time
-can be spent at once. A gateway converts answers more slowly than the leader makes them, and all teams share its
-link."""
 
 Question = tuple[TaskId, AgentId]
 
@@ -114,14 +110,10 @@ def explicit(
 
 
 class Backlog:
-    """Replies that are still to be sent. Teams take turns, and so do the frameworks of each."""
+    """Replies that are still to be sent. The frameworks take turns."""
 
     def __init__(self, access: Access | None = None) -> None:
         self._access = access or Access()
-        self.is_held_back = False
-        """Whether the last call of `answers` could serve no framework."""
-        #: team -> the earliest time of its next answer through a gateway
-        self._http_due_us: dict[str, int] = {}
         #: framework -> its pending replies; `replays` are tasks with unacknowledged updates
         self._replays: dict[FrameworkId, deque[TaskEntry]] = {}
         self._implicit: dict[FrameworkId, deque[TaskEntry]] = {}
@@ -162,33 +154,16 @@ class Backlog:
             part.pop(framework, None)
 
     def answers(self, cluster: ClusterState, at_most: int, now_us: int) -> list[tuple[FrameworkEntry, Status]]:
-        """The next portion: about `at_most` answers, a share for each team that waits."""
-        teams: dict[str, list[FrameworkEntry]] = {}
-        self.is_held_back = True
-        for framework_id in dict.fromkeys((*self._replays, *self._implicit, *self._explicit)):
+        """The next portion: about `at_most` answers, a share for each framework that waits."""
+        waiting = dict.fromkeys((*self._replays, *self._implicit, *self._explicit))
+        answers: list[tuple[FrameworkEntry, Status]] = []
+        for framework_id in waiting:
             framework = cluster.frameworks.get(framework_id)
             if framework is None or not framework.connected:
                 self.forget(framework_id)
-            else:
-                teams.setdefault(self._access.timed_team(framework.info.principal), []).append(framework)
-        share = max(1, at_most // max(1, len(teams)))
-        return [one for team, own in teams.items() for one in self._of_team(cluster, team, own, share, now_us)]
-
-    def _of_team(
-        self, cluster: ClusterState, team: str, waiting: list[FrameworkEntry], at_most: int, now_us: int
-    ) -> list[tuple[FrameworkEntry, Status]]:
-        answers: list[tuple[FrameworkEntry, Status]] = []
-        for framework in waiting:
-            if len(answers) >= at_most:
-                break
-            is_paced = bool(team) and framework.info.capabilities is not None
-            due_us = max(self._http_due_us.get(team, 0), now_us - HTTP_BURST_US) if is_paced else now_us
-            if due_us <= now_us:
-                self.is_held_back = False
+            elif len(answers) < at_most:
                 statuses = self._portion(cluster, framework, max(1, at_most // len(waiting)), now_us)
                 answers += [(framework, status) for status in statuses]
-                if is_paced:
-                    self._http_due_us[team] = due_us + HTTP_ANSWER_US * len(statuses)
         return answers
 
     def _portion(self, cluster: ClusterState, framework: FrameworkEntry, share: int, now_us: int) -> list[Status]:

@@ -17,8 +17,6 @@ from .tables.term_tables import TermTables
 
 ANSWERS_PER_TURN = 100
 """Reconciliation answers sent in one turn; the rest follow in the next."""
-HELD_BACK_US = 10_000
-"""The time until the next turn if all waiting frameworks have had their answers for now."""
 
 
 class Reconciling:
@@ -46,8 +44,7 @@ class Reconciling:
             agent = self.cluster.agents.get(status.agent_id)
             where = agent.info.address if agent is not None else Address("")
             ctx.send(framework.address, Update(framework.framework_id, status, agent_address=where))
-        if self.backlog:
-            self.timers.arm(ctx, "answers", HELD_BACK_US if self.backlog.is_held_back else 0)
+        self.want_answers(ctx)
 
     @handles(Reconcile, sender=Sender.FRAMEWORK)
     def on_reconcile(self, ctx: Context, framework: FrameworkEntry, message: Reconcile) -> None:

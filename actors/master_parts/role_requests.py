@@ -10,8 +10,8 @@ from ...protocol.messages.scheduler import OperationResult, RequestDemand, Reviv
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..actor import Context, handles
+from ..sharing.principal_limits import take_demand_room
 from ..sharing.sites import constraints_error
-from ..sharing.team_bounds import take_demand_room
 from .offers import Offers
 from .tables.entries import FrameworkEntry
 from .tables.term_tables import TermTables

@@ -129,8 +129,8 @@ class Sessions:
             ctx.send(framework.address, Update(task.framework_id, status))
 
     def team_of(self, framework: FrameworkEntry) -> str:
-        """The team whose turns and limits the framework's postponed messages use."""
-        return self.cluster.access.home_of(framework.info.principal)
+        """The team whose limit the framework's postponed messages use."""
+        return self.cluster.access.team_of(framework.info.principal)
 
     def go_on_later(self, ctx: Context, framework: FrameworkEntry, rest: FrameworkMessage) -> None:
         """Postpone the rest of a large message to a later turn, so that other messages are handled in between."""

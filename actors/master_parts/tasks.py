@@ -17,7 +17,6 @@ from ...protocol.task_state import TERMINAL, TaskState
 from ...protocol.validation import rules as validation
 from ..actor import Context, handles
 from ..problems.quarantine import Quarantine
-from ..sharing.relay_budget import RelayBudget
 from .inspection.event_journal import UNFINISHED
 from .offers import Offers
 from .sessions import Sessions
@@ -40,7 +39,6 @@ class Tasks:
         self.offers = offers
         self.quarantine = quarantine
         self.valid = tables.valid
-        self.relays = RelayBudget(self.cluster.access)
 
     @handles(Update, sender=Sender.AGENT)
     def on_update(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
@@ -81,7 +79,7 @@ class Tasks:
     ) -> bool:
         """Apply an update to the tables. Returns whether all earlier updates have arrived."""
         latest, newest = _REPORTED.get(told.latest_state, status.state), task.history[-1]
-        freed, is_next = self.updates.observe(task, status, latest, ctx.now_us)
+        freed, is_next = self.updates.observe(framework, task, status, latest, ctx.now_us)
         if status.state in UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
             self.journal.task_ended(ctx, agent, task)
             self.quarantine.failed(ctx, framework, task)
@@ -110,12 +108,12 @@ class Tasks:
         ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, message.task_id, message.update_id))
         task = framework.tasks.get(message.task_id)
         if task is not None and task.agent_id == message.agent_id:
-            self.updates.acknowledge(task, message.update_id)
+            self.updates.acknowledge(framework, task, message.update_id)
 
     @handles(ToExecutor, sender=Sender.FRAMEWORK)
-    def on_to_executor(self, ctx: Context, framework: FrameworkEntry, message: ToExecutor) -> None:
-        agent, owner = self.cluster.agents.get(message.agent_id), framework.info.principal
-        if agent is not None and agent.connected and self.relays.take(owner, message.data, ctx.now_us):
+    def on_to_executor(self, ctx: Context, _framework: FrameworkEntry, message: ToExecutor) -> None:
+        agent = self.cluster.agents.get(message.agent_id)
+        if agent is not None and agent.connected:
             self.valid[ToExecutor] += 1
             ctx.send(agent.address, message)
 

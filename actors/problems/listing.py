@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import asdict
 
-from ...protocol.ids import FrameworkId
 from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place
 from ..master_parts.inspection.status import status_row
 from .of_frameworks import of_framework
@@ -17,33 +16,17 @@ from .problem import Problem, command, counted
 
 MAX_IN_STATUS = 20
 """Problems in the row of `status`; its `problem_count` has the total."""
-MAX_LEADING = 5
-"""Among several teams, an operator gets this many problems of each team first. Most readers cut the list short."""
 
 
 def problems(view: View) -> list[Problem]:
-    """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks.
-    For an operator, a team's problems beyond MAX_LEADING come last."""
+    """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_suspects(view), *_of_limits(view)]
     live = view.viewer.frameworks()
     names = Counter(one.info.name for one in (*live, *view.viewer.completed()))
     for framework in live:
         if framework.faults_since_us or not framework.connected:
             found += of_framework(framework, view.now_us, names[framework.info.name] == 1)
-    found.sort(key=lambda problem: problem.severity != "critical")
-    return _surplus_last(view, found) if view.viewer.sees_all and view.cluster.access.team_count > 1 else found
-
-
-def _surplus_last(view: View, found: list[Problem]) -> list[Problem]:
-    counts = Counter[str]()
-
-    def is_surplus(problem: Problem) -> bool:
-        framework = view.cluster.frameworks.get(FrameworkId(problem.framework_id))
-        team = "" if framework is None else view.cluster.access.timed_team(framework.info.principal)
-        counts[team] += 1
-        return bool(team) and counts[team] > MAX_LEADING
-
-    return sorted(found, key=is_surplus)
+    return sorted(found, key=lambda problem: problem.severity != "critical")
 
 
 def _of_limits(view: View) -> Iterator[Problem]:

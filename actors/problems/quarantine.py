@@ -176,7 +176,7 @@ class Quarantine:
         self.tables.journal.add(ctx, "agent-withheld", cause, agent_id, framework_id)
         ctx.warn("agent_withheld", agent=agent_id, framework=framework_id, text=cause)
         quarantined = sum(1 for one in self.suspects.values() if one.until_us)
-        is_independent = suspect.has_independent_blames(self.cluster.access.home_of)
+        is_independent = suspect.has_independent_blames(self.cluster.access.team_of)
         if is_independent and (quarantined + 1) * MAX_SHARE <= len(self.cluster.agents):
             suspect.until_us = until_us
         self._enforce(ctx, agent_id, "")
@@ -187,7 +187,7 @@ class Quarantine:
         """Make the withheld offers and the agent's condition agree with its record, and set the timer of their end."""
         suspect, agent = self.suspects.get(agent_id, Suspect()), self.cluster.agents.get(agent_id)
         ends_us = {name: one.until_us for name, one in suspect.blames.items() if one.until_us > ctx.now_us}
-        if suspect.until_us <= ctx.now_us or not suspect.has_independent_blames(self.cluster.access.home_of):
+        if suspect.until_us <= ctx.now_us or not suspect.has_independent_blames(self.cluster.access.team_of):
             suspect.until_us = 0
         if ends_us:
             self.cluster.withheld[agent_id] = frozenset(ends_us)

@@ -73,19 +73,19 @@ class Suspect:
         """A task that runs for longer than this does not fail as the streak's tasks do."""
         return min(QUICK_US, SECOND_US + 3 * max((one.duration_us for one in self.streak), default=0))
 
-    def has_independent_blames(self, home_of: Callable[[str], str]) -> bool:
-        """Whether two frameworks blame the host that are not both of one team's keys (`Access.home_of`), or of clients
+    def has_independent_blames(self, team_of: Callable[[str], str]) -> bool:
+        """Whether two frameworks blame the host that are not both of one team's keys (`Access.team_of`), or of clients
         in the same top-level role other than `*`."""
-        owners = [home_of(blame.framework.info.principal) for blame in self.blames.values()]
+        owners = [team_of(blame.framework.info.principal) for blame in self.blames.values()]
         teams = {blame.failure.task.role.partition("/")[0] for blame in self.blames.values()}
         is_one_team = len(set(owners)) == 1 or (len(teams) == 1 and "*" not in teams)
         return len(owners) > 1 and (not is_one_team or not TRUSTED.isdisjoint(owners))
 
 
 def essentials(task: TaskEntry) -> TaskEntry:
-    """Return a copy of a failed task without what can be large. No team's bound counts the tasks in streaks."""
+    """Return a copy of a failed task without what can be large. No principal's limit counts the tasks in streaks."""
     kept = copy(task)
-    kept.summary, kept.waiting, kept.queue, kept.gang = TaskSummary(), [], (), ()
+    kept.summary, kept.waiting, kept.queue = TaskSummary(), [], ()
     kept.history = [task.history[0], task.history[-1]]
     return kept
 

@@ -37,7 +37,6 @@ from ..master_parts.offers import Offers
 from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
 from ..master_parts.tables.term_tables import TermTables
 from . import rules
-from .fair_share import ReservationLimit
 from .ledger import Ledger, Pending, remembered
 
 REPEAT_US = 10 * SECOND_US
@@ -61,7 +60,6 @@ class ResourceOperations:
         self.timers = tables.timers
         self.replies = tables.replies
         self.offers = offers
-        self._limit = ReservationLimit(tables.cluster)
         #: the agents with operations that are pending or not acknowledged
         self._open: dict[AgentEntry, Ledger] = {}
 
@@ -86,8 +84,6 @@ class ResourceOperations:
             if operation.operation_id and self._known(agent, framework_id, principal, operation.operation_id):
                 raise InvalidInput(f"Operation id '{operation.operation_id}' is in use: acknowledge its outcome first")
             total = self._converted(agent, principal, operation, agent.total, offered)
-            if problem := self._limit.take(principal, role, agent, operation.consumed.unreserved(), ctx.now_us):
-                raise InvalidInput(problem)
         except InvalidInput as error:
             self.refuse(ctx, framework, operation, f"{error}; on agent {agent.agent_id}")
             return None
@@ -228,10 +224,6 @@ class ResourceOperations:
             raise InvalidInput(f"{there.brief() or 'Nothing'} does not contain {consumed.brief()}")
         if problem := rules.shrink_error(agent, operation):
             raise InvalidInput(problem)
-        access = self.cluster.access
-        if operation.kind == "SHRINK_VOLUME" and access.has_rivals and not access.has(principal, "roles"):
-            # The team's other tasks can fill the volume after its last scan, and the data would then count nowhere.
-            raise InvalidInput("Among several teams, shrinking a volume needs the right 'roles'; ask an operator")
         return after
 
     def _ledger(self, agent: AgentEntry) -> Ledger:
@@ -255,10 +247,7 @@ class ResourceOperations:
         ctx.send(agent.address, ApplyOperations(self.term.number, ledger.version, status, operations, agent.attempt))
         ledger.set(total, status.version)
         pending = ledger.pending[status.version] = Pending(status, ctx.now_us)
-        if self.cluster.access.team_count > 1 and self.offers.policy is not None:
-            self.offers.policy.convert(agent.agent_id, total)  # or a team could end other teams' filters at will
-        else:
-            self.allocator.update_agent(agent.agent_id, total, agent.info.attributes)
+        self.allocator.update_agent(agent.agent_id, total, agent.info.attributes)
         self.cluster.changes.note(("agent", agent.agent_id))
         # Every team sees the events that name no framework.
         shown = (f"{one.kind} {one.resources.brief()}" if status.framework_id else one.kind for one in operations)

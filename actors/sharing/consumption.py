@@ -6,14 +6,11 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from ...protocol.ids import Role
-from ...protocol.messages.quotas import Quota
 from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
-from ..allocator.policy import policy_of
 from ..allocator.quota_book import Meter, QuotaBook
-from ..allocator.quota_rules import BY_DEFAULT
 from ..master_parts.inspection.queries import Candidate, View
 from ..master_parts.tables.cluster_state import ClusterState
 from ..master_parts.tables.offer_table import OfferTable
@@ -67,42 +64,30 @@ def capacity(totals: Iterable[Resources]) -> Counter[str]:
     return found
 
 
-def default_limits(view: View) -> dict[str, dict[str, int]]:
-    """Role -> thousandths by resource name, for the top-level roles and resources that have the default limit."""
-    policy = policy_of(view.allocator)
-    return {} if policy is None else policy.default_limits()
-
-
 def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Candidate]:
-    """Every role with a quota or a default limit: `guarantees`, `limits`, `consumed`, `offered` and, if it has any,
-    `default_limits`, each as numbers by resource name."""
-    quotas, defaults = view.cluster.quotas, default_limits(view)
-    roles = {role for role in (*quotas, *defaults) if view.cluster.access.may_see_role(view.viewer.principal, role)}
+    """Every role with a quota: `guarantees`, `limits`, `consumed` and `offered`, each as numbers by resource name."""
+    quotas = view.cluster.quotas
+    roles = {role for role in quotas if view.cluster.access.may_see_role(view.viewer.principal, role)}
     in_use = consumed(view.cluster, roles)
     offered = consumption(roles, ((one.offer.role, one.offer.resources) for one in view.offers.all()))
-    for role in sorted(Role(role) for role in roles if role > after):
-        quota = quotas.get(role) or Quota(role)
+    for role in sorted(role for role in roles if role > after):
+        quota = quotas[role]
         parts = {"guarantees": quota.guarantees, "limits": quota.limits}
         parts |= {"consumed": in_use[role], "offered": offered[role]}
-        parts |= {"default_limits": defaults[role]} if role in defaults else {}
         yield role, ({"role": role} | {key: _numbers(part) for key, part in parts.items()}).copy, 1
 
 
 def limit_in_the_way(view: View, roles: Iterable[str], wanted: Iterable[Resources]) -> str:
     """Describe a limit of `roles`, or of the roles above them, that leaves no room for one of the tasks in `wanted`.
     Empty if there is none."""
-    quotas, defaults = view.cluster.quotas, default_limits(view)
-    limited = dict.fromkeys(
-        Role(name) for role in roles for name in lineage(role) if name in quotas or name in defaults
-    )
+    quotas = view.cluster.quotas
+    limited = dict.fromkeys(Role(name) for role in roles for name in lineage(role) if name in quotas)
     needs = [(name, milli) for task in wanted for name, milli in task.scalars().items() if milli]
     for role, in_use in consumed(view.cluster, limited).items() if limited and needs else ():
-        own = quotas.get(Role(role), Quota(Role(role))).limits
         for name, milli in needs:
-            limit = own.get(name, defaults.get(role, {}).get(name))
+            limit = quotas[Role(role)].limits.get(name)
             if limit is not None and in_use[name] + milli > limit:
-                text = f"role '{role}' consumes {name}:{scalar_text(in_use[name])} of its limit of {scalar_text(limit)}"
-                return text if name in own else f"{text}, {BY_DEFAULT}"
+                return f"role '{role}' consumes {name}:{scalar_text(in_use[name])} of its limit of {scalar_text(limit)}"
     return ""
 
 

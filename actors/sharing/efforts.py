@@ -16,9 +16,8 @@ from ..master_parts.kills import Kills
 from ..master_parts.offers import Offers
 from ..master_parts.tables.entries import ExecutorEntry, TaskEntry
 from ..master_parts.tables.term_tables import TermTables
-from .repeated_victims import RepeatedVictims
 from .sites import has_not_ended, is_ending, tasks_of
-from .victims import Holding, Need
+from .victims import Holding
 
 VICTIMS_PER_PASS = 2_000
 """The victims of one effort that a pass asks to end. More would delay the leader's heartbeats."""
@@ -40,7 +39,6 @@ class Effort:
         "is_hold",
         "owner",
         "unasked",
-        "unplaced",
         "victims",
     )
 
@@ -57,36 +55,16 @@ class Effort:
         self.unasked: deque[tuple[AgentId, Holding]] = deque()
         #: whether the victims were told to end at once
         self.is_forced = False
-        #: for a gang that is planned in parts: its needs, with the tasks that are left; empty after the last part
-        self.unplaced: list[Need] = []
-
-    def begin_part(self, now_us: int, timeout_us: int, unplaced: list[Need]) -> None:
-        """Restart the time limits for new victims. `unplaced` is what their plan has left."""
-        self.began_us, self.deadline_us, self.is_forced = now_us, now_us + timeout_us, False
-        self.unplaced = unplaced if any(need.count for need in unplaced) else []
-
-    def is_next_part_due(self) -> bool:
-        """Whether the plan for a gang can go on. Its earlier victims must have ended, because each pass visits them."""
-        return bool(self.unplaced) and not self.victims
-
-    def remaining(self, needs: list[Need]) -> list[Need]:
-        """The gang's present `needs` without the tasks that have claims; none if it has declared others since."""
-        if [need.demand for need in needs] != [left.demand for left in self.unplaced]:
-            return []
-        return [need._replace(count=left.count) for need, left in zip(needs, self.unplaced, strict=True)]
 
     def exceeds_a_limit(self, state: AllocatorState) -> bool:
-        """Whether the held resources and the consumption of the role or the team are together above a limit. Limits do
+        """Whether the held resources and the consumption of the role are together above a limit. Limits do
         not count holds, so other frameworks may have used the room since the plan."""
         account = self.client.account
         if account is None or len(account.chain) == 1:
             return False
         kept = [tuple(map(min, claim.vector, pool.unreserved_vector())) for pool, claim in self.claims.items()]
-        team_room = None if state.filled is None else state.filled.teams.room(self.client)
         for meter in account.meters:
             held = sum(vector[meter.place] for vector in kept)
-            if team_room is not None and held > team_room[meter.place]:
-                return True
             if held and any(outer.consumed + held > outer.limit for outer in meter.chain[1:]):
                 return True
         return False
@@ -95,15 +73,12 @@ class Effort:
 class Evictions:
     """Ends the victims of preemptions: first with their grace periods, and then at once."""
 
-    def __init__(
-        self, tables: TermTables, state: AllocatorState, offers: Offers, kills: Kills, repeated: RepeatedVictims
-    ) -> None:
+    def __init__(self, tables: TermTables, state: AllocatorState, offers: Offers, kills: Kills) -> None:
         self.tables = tables
         self.cluster = tables.cluster
         self.state = state
         self.offers = offers
         self.kills = kills
-        self.repeated = repeated
 
     def begin(self, ctx: Context, effort: Effort, agent_id: AgentId, victim: Holding) -> None:
         """Take back an offer, or make a task or an executor a victim, for the next calls of `ask`."""
@@ -134,7 +109,6 @@ class Evictions:
         cause = f"for a task {whose} that {why}"
         for task in tasks_of(agent, framework_id, subject):
             if task.is_live and not is_ending(agent, task):
-                self.repeated.preempted(task, None if outranks else effort.client.top_role)
                 self.tables.journal.add(ctx, "task-preempted", cause, agent_id, framework_id, task.task_id)
                 ctx.log("task_preempted", task=task.task_id, framework=framework_id, by=effort.client.framework_id)
                 task.killed_by = PREEMPTION

@@ -48,10 +48,6 @@ class GangLaunches:
                 self.launches.use(ctx, framework, accept, MAX_GANG_TASKS)
             else:
                 self.launches.refuse(ctx, framework, accept, *refusal)
-        if refusal is None:
-            gang = tuple(task.task_id for one in message.accepts for launch in one.operations for task in launch.tasks)
-            for entry in filter(None, map(framework.tasks.get, gang)):
-                entry.gang = gang
 
     def _host_of(self, accept: Accept) -> str:
         found = self.outstanding.get(accept.offer_ids[0]) if accept.offer_ids else None
@@ -67,13 +63,8 @@ class GangLaunches:
                 return TaskState.DROPPED, Reason.INVALID_OFFERS, f"Gang launched with invalid offers: {problem}"
             agents += [found.offer.agent_id for found in [self.outstanding.get(accept.offer_ids[0])] if found]
         if count > self.launches.limits.task_room(framework.info.principal):
-            text = f"The gang would exceed max_tasks_per_principal ({self.settings.max_tasks_per_principal})"
+            text = f"The gang would exceed {self.launches.limits.task_limit_text(framework.info.principal)}"
             return TaskState.DROPPED, Reason.TASK_UNAUTHORIZED, text
-        if (cluster := self.launches.cluster).access.enforced:
-            places = zip(map(cluster.agents.__getitem__, agents), message.accepts, strict=True)
-            gang = [(agent, launch.tasks) for agent, accept in places for launch in accept.operations]
-            if not cluster.memory.fits(framework, gang, ctx.now_us):
-                return TaskState.DROPPED, Reason.TASK_UNAUTHORIZED, cluster.memory.full_text
         tasks = (task for accept in message.accepts for launch in accept.operations for task in launch.tasks)
         problem = next(
             (f"task '{name}' is in it twice" for name, n in Counter(t.task_id for t in tasks).items() if n > 1), ""

@@ -4,9 +4,6 @@ The agent measures its containers periodically. Its **budget** is `oversubscript
 the recent peak of the regular containers leaves of the budget is reported to the master as revocable. If all containers
 together use more than the budget, revocable tasks are preempted. That needs no master.
 
-Among several teams, a container counts with at most its request of cpus, so that the use of idle time evicts nobody.
-No memory is lent: its owner could take it back faster than it is measured, and the kernel may then kill any task.
-
 Source: Mesos docs/oversubscription.md (resource estimator and QoS controller).
 """
 
@@ -17,7 +14,6 @@ from collections.abc import Callable, Mapping
 
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import Usage
-from ...protocol.messages.values import TaskLimits
 from ...protocol.ownership import PREEMPTION
 from ...protocol.resources.bundle import MIB, MILLI, Resource, Resources
 from ...protocol.resources.details import REVOCABLE
@@ -63,8 +59,7 @@ class Oversubscription:
 
     @property
     def _budget(self) -> tuple[int, ...]:
-        cpus, mem = (total * self._settings.oversubscription_permille // 1_000 for total in self._totals)
-        return cpus, 0 if self._workload.access.has_rivals else mem
+        return tuple(total * self._settings.oversubscription_permille // 1_000 for total in self._totals)
 
     def begin(self, ctx: Context) -> None:
         """Start measuring, if oversubscription is on."""
@@ -81,16 +76,12 @@ class Oversubscription:
         revocable: list[tuple[TaskRun, Load]] = []
         known, self._known = self._known, {}
         for container_id, owner in self._workload.containers.items():
-            resources, limits = (
-                owner.total.now() if isinstance(owner, Executor) else (owner.task.resources, owner.task.limits)
-            )
+            resources = owner.total.now()[0] if isinstance(owner, Executor) else owner.task.resources
             request = tuple(map(resources.scalar, KINDS))
             before, count = known.get(container_id, (None, 0))
             load = _load(usage := usages.get(container_id), before)
             if usage is not None:
                 self._known[container_id] = (usage, count + 1)
-            if self._workload.access.has_rivals:
-                load = _load_among_teams(load, resources, limits)
             if isinstance(owner, TaskRun) and resources.revocable():
                 if owner.kill_grace_ms is None and not owner.stream.terminal:
                     revocable.append((owner, tuple(map(min, load, request))))  # idle time beyond that is free to take
@@ -122,13 +113,6 @@ class Oversubscription:
         if (estimate := Resources(tuple(entries))) != self._workload.revocable:
             self._workload.revocable = estimate
             self._changed(ctx)
-
-
-def _load_among_teams(load: Load, resources: Resources, limits: TaskLimits) -> Load:
-    """What a container counts with. Pinned processors are of no use to others, even while they are idle. Memory counts
-    only if it was borrowed before there were several teams, so that its task is preempted."""
-    request = resources.millicpus()
-    return request if limits.pinned_cpus else min(load[0], request), resources.revocable().scalar("mem")
 
 
 def _load(usage: Usage | None, before: Usage | None) -> Load:

@@ -3,19 +3,14 @@
 A periodic pass plans for the waiting frameworks (victims.py) and claims the agents in the allocator. A **preemption**
 also kills the victims. A **hold** kills nothing: it collects resources as tasks end, for a large task or a gang that
 small tasks would starve. Each team has one hold at a time. A hold claims all agents that it needs at once, and an
-agent has one claim, so holds cannot deadlock. A **wide** hold, on more than a team's equal part of the agents, can be
-displaced by another team's. Teams take turns in planning and in preempting on an agent (turns.py).
-
-A guaranteed gang that meets more tasks of other teams than one plan may examine preempts in **parts**. It keeps the
-claims of each part, and plans the next when its victims have ended. Only one gang does so at a time, and no plan is
-next before its later parts: each would wait for the other's agents.
+agent has one claim, so holds cannot deadlock.
 
 Nothing here is persisted. The agents complete the kills, and a new leader plans again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping
 from functools import partial
 from itertools import islice
 from operator import itemgetter
@@ -34,16 +29,14 @@ from ..master_parts.offers import CLAIMS_PASS_US, Offers
 from ..master_parts.tables.term_tables import TermTables
 from .consumption import in_offers
 from .efforts import Effort, Evictions, Owner
-from .repeated_victims import RepeatedVictims
 from .sites import Sites
-from .turns import WORK_PER_TURN, ClaimQueue, WorkTurns
 from .unplaceable import unplaceable_clients
 from .victims import Need, Planner, Site
 
-WORK_PER_GANG_TASK = 40
-"""By how much the plan for a gang may exceed the work of a turn, for each of its tasks: it cannot be continued."""
-MAX_FOREIGN_TASKS = 25_000
-"""Other teams' tasks that the plan for a gang may examine beyond that. More could outlast the election timeout."""
+WORK_PER_PASS = 5_000
+"""Demands, agents and tasks that the plans of one pass examine."""
+WORK_PER_GANG = 20_000
+"""By how much the plan for a gang may exceed that: it cannot be continued. More could outlast the election timeout."""
 MAX_PLANNED_TASKS = 500
 """Waiting tasks in one plan; the next pass continues."""
 SPARE_SITES = 16
@@ -81,28 +74,19 @@ class Preemption:
         self._unplaceable: set[RoleMember] = set()
         self._unplaceable_until_us = 0
         self._work = 0
-        self._turns = WorkTurns()
         #: what roles have in offers; counted when a pass first needs it
         self._in_offers: dict[Meter, int] | None = None
-        self.repeated = RepeatedVictims(self.cluster.frameworks)
         if offers.policy is not None:
             self.state: AllocatorState = offers.policy.state
-            self.sites = Sites(tables, self.state, self.repeated)
+            self.sites = Sites(tables, self.state)
             self.state.suitability.unmet = self.sites.unmet
             self.state.are_roles_teams = lambda: self.cluster.access.enforced
-            self.state.team_of = self._team_of
-            self._queue = ClaimQueue(self.state)
-            self._evictions = Evictions(tables, self.state, offers, kills, self.repeated)
-
-    def _team_of(self, client: RoleMember) -> str:
-        access, known = self.cluster.access, self.state.frameworks.get(client.framework_id)
-        return access.home_of(known.principal) if access.team_count > 1 and known is not None else ""
+            self._evictions = Evictions(tables, self.state, offers, kills)
 
     @timer("claims")
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self.cluster.flush()
         self.state.refresh()
-        self.repeated.update(ctx.now_us)
         ranges = self._priority_ranges(ctx)
         for effort in list(self.efforts.values()):
             self._evictions.follow(ctx, effort)
@@ -110,7 +94,6 @@ class Preemption:
                 self._end(ctx, effort)
             else:
                 self._evictions.ask(ctx, effort)
-        self._queue.expire(ctx.now_us)
         self._in_offers = None
         busy = {effort.owner for effort in self.efforts.values()}
         self.pauses = {
@@ -133,51 +116,27 @@ class Preemption:
     # -- beginning
 
     def _plan_all(self, ctx: Context, ranges: PriorityRanges) -> bool:
-        """Plan preemptions and then holds, for one team after another. Returns whether the work sufficed for all."""
+        """Plan preemptions and then holds. Returns whether the work sufficed for all."""
         waiting = self.state.waiting if self.state.book is not None or self.state.prioritized else ()
         self._retries = {client: self._retries.get(client, 0) for client in waiting}
-        starving = self._update_starving(ctx, bool(self._wide_holds()))
-        preempting, holding = self._due(ctx, self._retries), self._due(ctx, self._starving)
-        spent, is_finished = 0, True
-        for team in self._turns.order(preempting | holding):
-            if spent >= WORK_PER_TURN:
-                return False
-            self._work = granted = self._turns.begin(team)
-            self._preempt_all(ctx, ranges, preempting.get(team, ()))
-            if team in holding and self.settings.hold_timeout_ms:
-                self._hold(ctx, ranges, holding[team], starving)
-            self._turns.end(team, self._work)
-            spent, is_finished = spent + granted - self._work, is_finished and self._work > 0
-        return is_finished
-
-    def _due(self, ctx: Context, times_us: Mapping[RoleMember, int]) -> dict[str, list[RoleMember]]:
-        """Team -> its clients whose time for a plan has come, earliest first."""
-        due: dict[str, list[RoleMember]] = {}
-        for client, _ in sorted((one for one in times_us.items() if one[1] <= ctx.now_us), key=itemgetter(1)):
-            due.setdefault(self._team_of(client), []).append(client)
-        return due
-
-    def _preempt_all(self, ctx: Context, ranges: PriorityRanges, clients: Iterable[RoleMember]) -> None:
-        waiting = self.state.waiting
-        for client in clients:
-            if self._work <= 0:
-                return
+        starving, self._work = self._update_starving(ctx), WORK_PER_PASS
+        for client in self._due(ctx, self._retries):
             effort, owner = self.efforts.get(client), self._owner(client, is_hold=False)
-            is_due = effort is None or effort.is_hold or effort.is_next_part_due()
-            if client in waiting and is_due and not self._is_paused(ctx, owner):
+            if client in self.state.waiting and (effort is None or effort.is_hold) and not self._is_paused(ctx, owner):
                 is_begun = self._preempt(ctx, client, owner, ranges.outranks_a_holder(client))
                 self._retries[client] = ctx.now_us + (0 if is_begun else RETRY_US)
+        if self.settings.hold_timeout_ms:
+            self._hold(ctx, ranges, starving)
+        return self._work > 0
+
+    def _due(self, ctx: Context, times_us: Mapping[RoleMember, int]) -> Iterator[RoleMember]:
+        """Yield the clients whose time for a plan has come, earliest first, while the pass has work left."""
+        due = sorted((one for one in times_us.items() if one[1] <= ctx.now_us), key=itemgetter(1))
+        return (client for client, _ in due if self._work > 0)
 
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
         planner, needs = Planner(self.state, client, True, self._offered), self._needs(client, MAX_PLANNED_TASKS)
-        in_parts = bool(needs) and needs[0].demand.gang and planner.are_guaranteed(needs)
-        effort = self.efforts.get(client)
-        is_later_part = effort is not None and bool(effort.unplaced)
-        if effort is not None and is_later_part:
-            needs = effort.remaining(needs) if in_parts else []
-        else:
-            in_parts = in_parts and not any(one.unplaced for one in self.efforts.values())
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
         group_of, is_guaranteed = self.state.priority_group, any(planner.is_guaranteed(one.shape) for one in justified)
@@ -185,25 +144,10 @@ class Preemption:
         yielding = {
             pool for one in holds if is_guaranteed or group_of(one.client) == group_of(client) for pool in one.claims
         }
-        needs, queue = needs if justified and needs[0].demand.gang else justified, self._queue
-        barred = queue.barred(client, is_guaranteed) if needs and not is_later_part else ()
-        sites = self._plan(ctx, client, planner, needs, yielding, barred, in_parts)
-        queue.has_planned(client, bool(sites))
-        timeout_us = self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US
-        may_be_next = needs and not sites and queue.has_room(client, is_guaranteed)
-        if may_be_next and (blocked := queue.blockers(client, self.state.claims)):
-            again = Planner(self.state, client, True, self._offered)
-            later = self._plan(ctx, client, again, needs, yielding.union(blocked), barred, in_parts)
-            queue.add(client, (site.pool for site in later), is_guaranteed, ctx.now_us + timeout_us + 2 * RETRY_US)
-            if effort is not None and is_later_part and later:  # the other claim may have begun as its victims ended
-                effort.deadline_us = effort.began_us + 2 * timeout_us
-        until_us = ctx.now_us + 3 * RETRY_US if planner.has_spared and not sites else 0
-        self.cluster.frameworks[client.framework_id].meets_protection_until_us = until_us
+        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
         if not sites:
             return False
-        if effort is None or effort.is_hold:
-            effort = Effort(client, owner, ctx.now_us, timeout_us)
-        effort.begin_part(ctx.now_us, timeout_us, planner.unplaced if in_parts else [])
+        effort = Effort(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
         self._claim(ctx, effort, sites)
         for site in sites:
             for victim in site.victims:
@@ -211,54 +155,37 @@ class Preemption:
         self._evictions.ask(ctx, effort)
         return True
 
-    def _wide_holds(self) -> list[Effort]:
-        filled, teams = self.state.filled, self.cluster.access.team_count
-        agents = len(self.state.agents if filled is None else filled.teams.hosts)
-        return [one for one in self.efforts.values() if one.is_hold and len(one.claims) * teams > agents]
-
-    def _hold(
-        self, ctx: Context, ranges: PriorityRanges, clients: Iterable[RoleMember], starving: Container[RoleMember]
-    ) -> None:
-        """Start a hold for the first of `clients` that can have one, for each owner that has none."""
-        wide, busy = self._wide_holds(), {one.owner for one in self.efforts.values() if one.is_hold}
-        for client in clients:
-            if self._work <= 0:
-                return
+    def _hold(self, ctx: Context, ranges: PriorityRanges, starving: Container[RoleMember]) -> None:
+        """Start a hold for the first client that can have one, for each owner that has none."""
+        busy = {one.owner for one in self.efforts.values() if one.is_hold}
+        for client in self._due(ctx, self._starving):
             if (owner := self._owner(client, is_hold=True)) in busy:
                 continue
             self._starving[client] = ctx.now_us + RETRY_US
             if client in self.efforts or self._is_paused(ctx, owner) or ranges.is_outranked(client):
                 continue
-            if client not in starving and client.waits_since >= self.state.runs and not wide:
+            if client not in starving and client.waits_since >= self.state.runs:
                 continue  # nothing has become free since its last offer
-            if self._begin_hold(ctx, client, owner, wide):
+            if sites := self._plan(
+                ctx, client, Planner(self.state, client, False, self._offered), self._needs(client, 1)
+            ):
+                doublings = min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
+                self._claim(
+                    ctx, Effort(client, owner, ctx.now_us, self.settings.hold_timeout_ms * 1_000 << doublings), sites
+                )
+                ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
                 busy.add(owner)
 
-    def _update_starving(self, ctx: Context, has_wide_hold: bool) -> Collection[RoleMember]:
-        """Note since when each client needs a hold. Returns those that were skipped too often. A wide hold can stop
-        all offers, and so that count; then every client without resources needs a hold too."""
+    def _update_starving(self, ctx: Context) -> Collection[RoleMember]:
+        """Note since when each client needs a hold. Returns those that were skipped too often."""
         state, from_us = self.state, ctx.now_us + self.settings.demand_patience_ms * 1_000
         starving = dict.fromkeys(starving_clients(state))
         if ctx.now_us >= self._behind_until_us:
-            self._behind = [one for one in state.waiting if self._is_behind(one) or (has_wide_hold and not one.holds)]
+            self._behind = [one for one in state.waiting if self._is_behind(one)]
             self._behind_until_us = ctx.now_us + RETRY_US
         behind = (client for client in self._behind if client in state.waiting)
         self._starving = {client: self._starving.get(client, from_us) for client in (*starving, *behind)}
         return starving
-
-    def _begin_hold(self, ctx: Context, client: RoleMember, owner: Owner, wide: list[Effort]) -> bool:
-        """Claim agents without a hold or else those of wide holds that are older than this one may become. So two
-        teams that need the same agents for long displace each other only until their time-outs are equal."""
-        timeout_us = self.settings.hold_timeout_ms * 1_000 << min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
-        old = (one for one in wide if ctx.now_us >= one.began_us + timeout_us and self.efforts.get(one.client) is one)
-        yielding, needs = {pool for hold in old for pool in hold.claims}, self._needs(client, 1)
-        sites = self._plan(ctx, client, Planner(self.state, client, False, self._offered), needs)
-        if yielding and not sites:
-            sites = self._plan(ctx, client, Planner(self.state, client, False, self._offered), needs, yielding)
-        if sites:
-            self._claim(ctx, Effort(client, owner, ctx.now_us, timeout_us), sites)
-            ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
-        return bool(sites)
 
     def _is_behind(self, client: RoleMember) -> bool:
         """Whether one more task would be within the client's fair share. Such a client may never starve, because it is
@@ -270,7 +197,7 @@ class Preemption:
 
     def _owner(self, client: RoleMember, is_hold: bool) -> Owner:
         principal = self.state.frameworks[client.framework_id].principal
-        return (self.cluster.access.home_of(principal), "", True) if is_hold else (principal, client.role, False)
+        return (self.cluster.access.team_of(principal), "", True) if is_hold else (principal, client.role, False)
 
     def _is_paused(self, ctx: Context, owner: Owner) -> bool:
         return self.pauses.get(owner, (0, 0))[1] > ctx.now_us
@@ -288,36 +215,17 @@ class Preemption:
         return needs
 
     def _plan(
-        self,
-        ctx: Context,
-        client: RoleMember,
-        planner: Planner,
-        needs: list[Need],
-        yielding: Container[AgentPool] = (),
-        barred: Container[AgentPool] = (),
-        in_parts: bool = False,
+        self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need], yielding: Container[AgentPool] = ()
     ) -> list[Site]:
         """The agents to claim; empty if nothing needs to end, or if that would not help. The claims on the agents in
-        `yielding` may end, and those in `barred` are not used. With `in_parts`, a gang's plan may be incomplete if
-        other teams' tasks have used up its work."""
+        `yielding` may end."""
         if not needs:
             return []
         count, is_gang = sum(need.count for need in needs), needs[0].demand.gang
-        self._work += count * is_gang * WORK_PER_GANG_TASK
-        found = (one for one in self._candidates(ctx, client, planner, needs, yielding) if one.pool not in barred)
-        sites, excused = list[Site](), 0
-        for site in islice(found, count + SPARE_SITES):
-            sites.append(site)
-            foreign = min(self.sites.foreign_tasks(client, site.pool), MAX_FOREIGN_TASKS - excused) if is_gang else 0
-            self._work, excused = self._work + foreign, excused + foreign
-        is_cut_short = in_parts and excused >= MAX_FOREIGN_TASKS and self._work <= 0
-        is_later_part = in_parts and client in self.efforts and bool(self.efforts[client].unplaced)
-        self._work -= excused + count * is_gang * WORK_PER_GANG_TASK
+        self._work += is_gang * WORK_PER_GANG
+        sites = list(islice(self._candidates(ctx, client, planner, needs, yielding), count + SPARE_SITES))
+        self._work -= is_gang * WORK_PER_GANG
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
-        if is_cut_short and placed < count and client in unplaceable_clients(self.state, self.sites):
-            return []
-        if (is_cut_short and placed < count) or (is_later_part and placed == count):
-            return [site for site in sites if site.tasks]
         # A hold yields to a guarantee by itself.
         claims = ((site, self.state.claims.get(site.pool)) for site in sites if site.tasks)
         needed = [site for site, claim in claims if site.victims or (claim and not (claim.is_weak and planner.evicts))]
@@ -367,7 +275,7 @@ class Preemption:
             if hold.client is effort.client or any(site.pool in hold.claims for site in sites):
                 self._end(ctx, hold)
         for site in sites:
-            claim = Claim(effort.client, site.claimed, effort.is_hold, site.fills)
+            claim = Claim(effort.client, site.claimed, effort.is_hold)
             effort.claims[site.pool] = self.state.claims[site.pool] = claim
             self.state.filters.drop_agent([effort.client], site.pool.agent_id)
             self.state.touch(site.pool)
@@ -378,7 +286,7 @@ class Preemption:
 
     def _is_over(self, ctx: Context, effort: Effort, ranges: PriorityRanges) -> bool:
         """Whether the claims were used, are no longer wanted, or have timed out."""
-        if not (effort.victims or effort.unplaced or effort.is_hold):
+        if not (effort.victims or effort.is_hold):
             effort.deadline_us = min(effort.deadline_us, ctx.now_us + ANSWER_US)
         client, claims = effort.client, effort.claims
         lost = any(self.state.agents.get(pool.agent_id) is not pool or not pool.active for pool in claims)

@@ -1,11 +1,14 @@
-"""Limits on the tasks and the offers of one principal and its teammates, over all their frameworks. The cluster's key
-has none."""
+"""Limits on the tasks, offers, roles and demands of one client key and its teammates, over all their frameworks. They
+keep one key from filling the leader's memory. The cluster's key has none."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
+
+import msgspec
 
 from ...protocol.ids import Principal
+from ...protocol.messages.values import Demand, FrameworkInfo
 from ...protocol.ownership import TRUSTED
 from ..allocator.interface import Allocation
 from ..master_parts.tables.cluster_state import ClusterState
@@ -13,6 +16,11 @@ from ..master_parts.tables.entries import FrameworkEntry
 from ..master_parts.tables.offer_table import OfferTable
 
 NO_LIMIT = 1 << 62
+FREE_ITEMS, MAX_EXTRA_ITEMS = 50, 50_000
+"""The levels of roles, labels and capabilities that each framework may have, and what a team's may have beyond that.
+The registry limits only their encoded size, and a level takes a hundred times as much memory."""
+FREE_DEMAND_BYTES, MAX_EXTRA_DEMAND_BYTES = 2 << 10, 4 << 20
+"""The same for the encoded size of declared demands."""
 
 
 def frameworks_of_team(cluster: ClusterState, principal: Principal) -> Iterator[FrameworkEntry]:
@@ -21,39 +29,42 @@ def frameworks_of_team(cluster: ClusterState, principal: Principal) -> Iterator[
 
 
 class PrincipalLimits:
-    """Counts from the tables when asked, so a cluster without these limits pays nothing."""
+    """How many more tasks and offers a principal may get."""
 
     def __init__(self, cluster: ClusterState, outstanding: OfferTable) -> None:
         self._cluster = cluster
         self._outstanding = outstanding
 
-    @property
-    def _max_tasks(self) -> int:
-        return self._cluster.settings.max_tasks_per_principal
-
-    @property
-    def _max_offers(self) -> int:
-        return self._cluster.settings.max_offers_per_principal
-
-    @property
-    def are_set(self) -> bool:
-        settings = self._cluster.settings
-        return bool(settings.max_tasks_per_principal or settings.max_offers_per_principal)
-
     def task_room(self, principal: Principal) -> int:
-        """How many more tasks the principal may launch."""
-        if not self._max_tasks or principal in TRUSTED:
+        """Return how many more tasks the principal may launch."""
+        cluster, most = self._cluster, self._cluster.settings.max_tasks_per_principal
+        if self._has_too_many_bytes(principal):
+            return 0
+        if not most or principal in TRUSTED:
             return NO_LIMIT
-        return max(0, self._max_tasks - sum(len(one.tasks) for one in frameworks_of_team(self._cluster, principal)))
+        usages = filter(None, map(cluster.usages.get, cluster.access.teammates(principal)))
+        return max(0, most - sum([usage.tasks for usage in usages]))
+
+    def _has_too_many_bytes(self, principal: Principal) -> bool:
+        usage = self._cluster.usages.get(principal)
+        return usage is not None and 0 < self._cluster.settings.max_task_bytes_per_principal <= usage.task_bytes
+
+    def task_limit_text(self, principal: Principal) -> str:
+        """Return the setting that limits the principal's tasks, with its value."""
+        settings = self._cluster.settings
+        if self._has_too_many_bytes(principal):
+            size_bytes = settings.max_task_bytes_per_principal
+            return f"max_task_bytes_per_principal ({size_bytes}); end some tasks, or use smaller labels and executors"
+        return f"max_tasks_per_principal ({settings.max_tasks_per_principal})"
 
     def offer_room(self, principal: Principal) -> int:
         """How many more offers the principal may get: none while it may launch no task."""
         if not self.task_room(principal):
             return 0
-        if not self._max_offers or principal in TRUSTED:
+        if not (most := self._cluster.settings.max_offers_per_principal) or principal in TRUSTED:
             return NO_LIMIT
         own = frameworks_of_team(self._cluster, principal)
-        return max(0, self._max_offers - sum(self._outstanding.count_of(one.framework_id) for one in own))
+        return max(0, most - sum(self._outstanding.count_of(one.framework_id) for one in own))
 
     def divide(self, allocations: list[Allocation]) -> tuple[list[Allocation], list[Allocation]]:
         """Return (the allocations that may become offers, the others). A gang gets all of its offers or none."""
@@ -63,9 +74,12 @@ class PrincipalLimits:
         for one in allocations:
             framework = self._cluster.frameworks.get(one.framework_id)
             allowed = True
-            if framework is not None:
+            if framework is not None and framework.usage is not None:
                 principal = framework.info.principal
-                team = self._cluster.access.home_of(principal)
+                if self._has_too_many_bytes(principal):
+                    withheld.append(one)
+                    continue
+                team = self._cluster.access.team_of(principal)
                 room = rooms[team] if team in rooms else self.offer_room(principal)
                 allowed = gangs.setdefault(one.framework_id, room > 0) if framework.wants_gang else room > 0
                 rooms[team] = room - allowed
@@ -76,5 +90,40 @@ class PrincipalLimits:
         """The sentence that says which limit the principal has reached."""
         who = self._cluster.access.holder_text(principal)
         if not self.task_room(principal):
-            return f"{who} has {self._max_tasks} tasks, the most it may (max_tasks_per_principal)"
-        return f"{who} has {self._max_offers} offers, the most it may (max_offers_per_principal)"
+            return f"{who} has reached {self.task_limit_text(principal)}"
+        return f"{who} has reached max_offers_per_principal ({self._cluster.settings.max_offers_per_principal})"
+
+
+def items_error(
+    cluster: ClusterState, info: FrameworkInfo, pending: Iterable[FrameworkInfo], old: FrameworkEntry | None = None
+) -> str | None:
+    """Return why `info.principal` may not have so many roles and labels, or None. `pending` are the infos that are
+    being written, and `old` is the framework that gets the info, if it exists."""
+    extra, team = _extra_items(info), cluster.access.teammates(info.principal)
+    if info.principal in TRUSTED or extra <= (0 if old is None else _extra_items(old.info)):
+        return None
+    others = [one.info for one in frameworks_of_team(cluster, info.principal) if one is not old]
+    others += (one for one in pending if one.principal in team)
+    if extra + sum(map(_extra_items, others)) <= MAX_EXTRA_ITEMS:
+        return None
+    return (
+        f"{cluster.access.holder_text(info.principal)} asks for {extra + FREE_ITEMS} levels of roles and labels, and "
+        f"may have {MAX_EXTRA_ITEMS} in all frameworks, beyond {FREE_ITEMS} for each; use fewer"
+    )
+
+
+def _extra_items(info: FrameworkInfo) -> int:
+    levels = sum(role.count("/") + 1 for role in info.roles)
+    return max(0, levels + len(info.labels) + len(info.capabilities or ()) - FREE_ITEMS)
+
+
+def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:
+    """Count `demands` instead of the framework's earlier ones. If they do not fit, counts none and returns why."""
+    framework.extra_demand_bytes, owner = 0, framework.info.principal
+    if owner in TRUSTED or (size_bytes := len(msgspec.msgpack.encode(demands))) <= FREE_DEMAND_BYTES:
+        return None
+    used_bytes = sum(one.extra_demand_bytes for one in frameworks_of_team(cluster, owner))
+    if size_bytes > (left_bytes := FREE_DEMAND_BYTES + MAX_EXTRA_DEMAND_BYTES - used_bytes):
+        return f"Demands have {size_bytes} bytes, and your team has {left_bytes} left; declare fewer"
+    framework.extra_demand_bytes = size_bytes - FREE_DEMAND_BYTES
+    return None

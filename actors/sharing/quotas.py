@@ -22,13 +22,11 @@ from ...protocol.validation.quotas import (
 )
 from ..actor import Context, handles
 from ..allocator.policy import policy_of
-from ..allocator.quota_book import NO_DEFAULT_LIMIT, DefaultLimit
 from ..composition import after_commit, recovers, timer
 from ..master_parts.offers import Offers
 from ..master_parts.proposals import Operation
 from ..master_parts.registry_client import RegistryClient, request_of
 from ..master_parts.tables.term_tables import TermTables
-from ..settings import MasterSettings
 from .consumption import capacity, consumed
 
 RECOVERY_CHECK_US = 50_000
@@ -65,21 +63,6 @@ class Quotas:
                 self._recovering_until_us = ctx.now_us + self.settings.quota_recovery_timeout_ms * 1_000
                 self.timers.arm(ctx, "quota-recovery", RECOVERY_CHECK_US)
             self._apply(ctx)
-        self.follow_access(ctx)
-
-    def follow_access(self, ctx: Context) -> None:
-        """Apply the default limit to the roles of the access table, after a change of either."""
-        if self.policy is not None and self.policy.state.default_limit != self._default_limit():
-            self._apply(ctx)
-
-    def use_settings(self, ctx: Context, _settings: MasterSettings) -> None:
-        self.follow_access(ctx)
-
-    def _default_limit(self) -> DefaultLimit:
-        access, permille = self.cluster.access, self.settings.default_limit_permille
-        if access.team_count < 2 or permille == 1_000:
-            return NO_DEFAULT_LIMIT
-        return DefaultLimit(access.top_roles, permille, access.first_roles, access.role_owners)
 
     @timer("quota-recovery")
     def check_recovery(self, ctx: Context, _rest: str) -> None:
@@ -91,7 +74,7 @@ class Quotas:
 
     def _apply(self, ctx: Context) -> None:
         if self.policy is not None:
-            self.policy.set_quotas(self.cluster.quotas, bool(self._recovering_until_us), self._default_limit())
+            self.policy.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
             self.offers.want_allocation(ctx)
 
     @handles(UpdateQuotas, sender=Sender.OPERATOR)

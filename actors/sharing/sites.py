@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Container, Hashable, Sequence
-from operator import attrgetter
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
@@ -19,7 +17,6 @@ from ..allocator.vectors import Vector
 from ..constraints import first_unmet, is_one_per_agent, parse_constraint
 from ..master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
 from ..master_parts.tables.term_tables import TermTables
-from .repeated_victims import RepeatedVictims
 from .victims import Holding, Site
 
 KIND_LABEL = "mesos-actor/kind"
@@ -63,8 +60,7 @@ def tasks_of(agent: AgentEntry, framework_id: FrameworkId, subject: TaskEntry | 
 class Sites:
     """Reads the master's tables for the planner."""
 
-    def __init__(self, tables: TermTables, state: AllocatorState, repeated: RepeatedVictims) -> None:
-        self._repeated = repeated
+    def __init__(self, tables: TermTables, state: AllocatorState) -> None:
         self._cluster = tables.cluster
         self._outstanding = tables.outstanding
         self._state = state
@@ -95,14 +91,6 @@ class Sites:
     def _runs_on(self, client: RoleMember, agent_id: AgentId) -> bool:
         return (client.framework_id, client.role) in self._cluster.agents[agent_id].used
 
-    def foreign_tasks(self, client: RoleMember, pool: AgentPool) -> int:
-        """How many tasks on the agent belong to other teams than the client's; 0 unless there are several."""
-        if not (team := self._state.team_of(client)):
-            return 0
-        counts = Counter(task.framework_id for task in self._cluster.agents[pool.agent_id].tasks)
-        home_of, frameworks = self._cluster.access.home_of, self._cluster.frameworks
-        return sum(count for name, count in counts.items() if home_of(frameworks[name].info.principal) != team)
-
     def site(self, client: RoleMember, pool: AgentPool, holders: Container[RoleMember], evicts: bool) -> Site:
         """The agent as `client` sees it, with the holdings of `holders`. With `evicts` False, they are those that will
         end by themselves."""
@@ -110,8 +98,7 @@ class Sites:
         holdings = self._tasks(client, agent, evicts)
         for framework_id, executors in agent.executors.items():  # last: each takes all its tasks with it
             for one in (one for one in executors.values() if one.held and one.info.resources):
-                holding = self._holding(client, self._holder(framework_id, one.role), one, one.info.resources)
-                holdings.append(self._with_losses(client, agent, holding))
+                holdings.append(self._holding(client, self._holder(framework_id, one.role), one, one.info.resources))
         for offer_id in self._outstanding.of_agent(agent.agent_id):
             found = self._outstanding.get(offer_id)
             if found is not None:
@@ -123,19 +110,14 @@ class Sites:
         return Site(pool, vector, kinds.vector(free.unreserved()), holdings, is_unwanted)
 
     def _tasks(self, client: RoleMember, agent: AgentEntry, evicts: bool) -> list[Holding]:
-        """The tasks in the order in which they are chosen: those that are ending, and then the youngest of those with
-        the fewest losses. Priorities only reorder the tasks of one group, so that a high priority does not shift the
-        loss to another team."""
+        """The tasks in the order in which they are chosen: those that are ending, and then the youngest. Priorities
+        only reorder the tasks of one group, so that a high priority does not shift the loss to another team."""
         ending, by_age = list[Holding](), list[Holding]()
         for task, sidecars in sorted(self._pods(agent, evicts).items(), key=lambda pod: -pod[0].number):
             resources = sum((one.resources for one in sidecars), task.resources) if sidecars else task.resources
             holder, has_kill = self._holder(task.framework_id, task.role), is_ending(agent, task)
             holding = Holding(holder, task, *self._vectors(client, resources), has_kill, sidecars)
-            if has_kill:
-                ending.append(holding)
-            else:
-                by_age.append(self._with_losses(client, agent, holding))
-        by_age.sort(key=attrgetter("losses"))
+            (ending if has_kill else by_age).append(holding)
         if not self._state.prioritized:
             return ending + by_age
         holders = {one.client for one in by_age}
@@ -159,13 +141,6 @@ class Sites:
                 else:
                     pods.setdefault(task, [])
         return {task: tuple(sidecars) for task, sidecars in pods.items()}
-
-    def _with_losses(self, client: RoleMember, agent: AgentEntry, holding: Holding) -> Holding:
-        if not self._repeated or isinstance(holding.subject, str):
-            return holding
-        tasks = tasks_of(agent, holding.client.framework_id, holding.subject)
-        losses, is_protected = self._repeated.standing(tasks, client.top_role)
-        return holding._replace(losses=losses, is_protected=is_protected) if losses else holding
 
     def _holder(self, framework_id: FrameworkId, role: Role) -> RoleMember:
         return self._state.frameworks[framework_id].clients[role]

@@ -9,30 +9,29 @@ from ..allocator.vectors import Vector
 from .sites import Sites
 
 MAX_WORK = 20_000
-"""Agents and constraints that one search examines, in equal parts for the teams. Other demand counts as placeable."""
+"""Agents and constraints that one search examines. Other demand counts as placeable."""
 
 
 def unplaceable_clients(state: AllocatorState, sites: Sites) -> set[RoleMember]:
     """Return the waiting clients for which every active agent is too small, is excluded by their constraints or would
     be declined, and those whose gang is too large for the other agents together."""
-    teams = dict.fromkeys(map(state.team_of, state.waiting))
-    left = dict.fromkeys(teams, MAX_WORK // max(1, len(teams)))
+    work_left = MAX_WORK
 
     def has_room(client: RoleMember, demand: Demand, shape: Vector, count: int) -> bool:
-        team = state.team_of(client)
+        nonlocal work_left
         for pool in state.agents.values():
-            left[team] -= 1 + len(demand.constraints)
+            work_left -= 1 + len(demand.constraints)
             fitting = (total // amount for total, amount in zip(pool.total_vector, shape, strict=True) if amount)
             room = min(fitting, default=count) if pool.active else 0
             if room and not (sites.unmet(demand, pool.agent_id) or sites.would_decline(client, demand, pool.agent_id)):
                 count -= 1 if demand.spread else room
-            if count <= 0 or left[team] <= 0:
+            if count <= 0 or work_left <= 0:
                 return True
         return False
 
     found = set()
     for client in sorted(state.waiting, key=lambda one: (-state.priority_of(one), one.framework_id, one.role)):
-        if (wanted := client.wanted) is not None and left[state.team_of(client)] > 0:
+        if (wanted := client.wanted) is not None and work_left > 0:
             rooms = (has_room(client, one, shape, n if wanted.is_gang else 1) for one, shape, n in wanted.missing())
             if not (all if wanted.is_gang else any)(rooms):
                 found.add(client)

@@ -3,9 +3,8 @@
 A task may be preempted for one of two reasons, and neither can apply in both directions:
 
 - Guarantee: the waiting task is within a guarantee of its role. The victim is outside that role, and is above every
-  guarantee that it does not share with the waiting task. It is not protected (repeated_victims.py), unless it holds a
-  resource of which too little is free for the guarantees: it then cannot start again while that lasts. A role gets
-  offers without asking, so a task is a victim only if its role is above the guarantee without its offers and claims.
+  guarantee that it does not share with the waiting task. A role gets offers without asking, so a task is a victim only
+  if its role is above the guarantee without its offers and claims.
 - Priority: the victim is in the same priority group, and has a lower priority.
 
 While it plans, the planner charges its decisions to the allocator's quota accounts, and takes all of that back at the
@@ -48,9 +47,6 @@ class Holding(NamedTuple):
     """Whether it is a task that is being killed already."""
     sidecars: tuple[TaskEntry, ...] = ()
     """The tasks that end with it; their resources are included."""
-    losses: int = 0
-    is_protected: bool = False
-    """How often the waiting framework's team has preempted this work, and whether it is protected from that team."""
 
 
 def _holder_of(holding: Holding) -> Holder:
@@ -60,7 +56,7 @@ def _holder_of(holding: Holding) -> Holder:
 class Site:
     """One agent in a plan. `holdings` are the possible victims, in the order in which they are chosen."""
 
-    __slots__ = ("claimed", "fills", "free", "holdings", "is_unwanted", "pool", "reserved", "taken", "tasks", "victims")
+    __slots__ = ("claimed", "free", "holdings", "is_unwanted", "pool", "reserved", "tasks", "victims")
 
     def __init__(
         self, pool: AgentPool, free: Vector, unreserved: Vector, holdings: list[Holding], is_unwanted: bool
@@ -76,10 +72,6 @@ class Site:
         self.tasks = 0
         self.claimed: Vector = (0,) * len(free)
         """The number and the resources of the waiting tasks that the plan puts here."""
-        self.taken: Vector = self.claimed
-        """By how much the plan changes the unreserved resources that the framework's team holds here."""
-        self.fills = False
-        """Whether the team then fills the agent (filled_hosts.py)."""
 
 
 class Need(NamedTuple):
@@ -101,21 +93,12 @@ class Planner:
         self._offered = offered
         self._client = client
         self.evicts = evicts
-        self.has_spared = False
-        """Whether a task would have been a victim but for its protection."""
-        self.unplaced: list[Need] = []
-        """Each need of the plan, with the number of its tasks that found no place."""
         self._charges: list[tuple[RoleMember, Vector, bool]] = []
         self._promised: Counter[Meter] = Counter()
         """The part of the plan's charges that is claims and offers."""
         self._planned = state.kinds.zero
-        self._filling: set[AgentPool] = set()
-        """The agents with tasks of the plan that the client's team would fill (filled_hosts.py)."""
         self._level: Account | None = None
         """The account whose guarantee covers the task that is being placed."""
-        meters = () if client.account is None else (one for meter in client.account.meters for one in meter.chain)
-        self._short = {meter for meter in meters if meter.load > meter.limit}
-        """The client's meters that cannot keep the headroom below them, before any charge of a plan."""
 
     def plan(
         self,
@@ -132,8 +115,7 @@ class Planner:
         try:
             for client, vector in underway:
                 self._charge(client, vector, is_promise=min(vector) >= 0)
-            self.unplaced = [one._replace(count=one.count - self._place_all(one, sites, room_on)) for one in needs]
-            return sum(need.count for need in needs) - sum(need.count for need in self.unplaced)
+            return sum(self._place_all(need, sites, room_on) for need in needs)
         finally:
             self._take_back(0)
 
@@ -145,11 +127,6 @@ class Planner:
     def is_guaranteed(self, shape: Vector) -> bool:
         """Whether a task of this shape is within a guarantee."""
         return self._guaranteeing(shape) is not None
-
-    def are_guaranteed(self, needs: Iterable[Need]) -> bool:
-        """Whether all these tasks together are within a guarantee."""
-        sizes = (tuple(need.count * amount for amount in need.shape) for need in needs)
-        return self.is_guaranteed(tuple(map(sum, zip(*sizes, strict=True))))
 
     def _place_all(self, need: Need, sites: Sequence[Site], room_on: Callable[[Demand, Site], int]) -> int:
         room = {site: room_on(need.demand, site) for site in sites}
@@ -167,23 +144,23 @@ class Planner:
         yield from ((site, False) for site in sites if not site.is_unwanted)
         self._level, costs = self._guaranteeing(shape), {}
         for site in sites:
-            mark, before = len(self._charges), (site.free, site.reserved, site.taken)
+            mark, before = len(self._charges), (site.free, site.reserved)
             victims = self._choose(site, shape)
             self._take_back(mark)
-            site.free, site.reserved, site.taken = before
+            site.free, site.reserved = before
             if victims is not None:
                 costs[site] = (site.is_unwanted, *self._cost(victims))
         yield from ((site, True) for site in sorted(costs, key=costs.__getitem__))
 
-    def _cost(self, victims: list[Holding]) -> tuple[int, int, int, int]:
-        """Lower is better: a low priority in the client's own group, few earlier losses, few kills, and young tasks."""
+    def _cost(self, victims: list[Holding]) -> tuple[int, int, int]:
+        """Lower is better: a low priority in the client's own group, few kills, and young tasks."""
         state = self._state
         killed = [one for one in victims if not (one.is_ending or isinstance(one.subject, str))]
         tasks = [(one.client, one.subject.number if isinstance(one.subject, TaskEntry) else 0) for one in killed]
         group = state.priority_group(self._client)
         own = [state.priority_of(one) for one, _ in tasks if state.priority_group(one) == group]
-        losses, oldest = sum(one.losses for one in killed), min((number for _, number in tasks), default=0)
-        return max(own, default=-(1 << 30)), losses, len(tasks), -oldest
+        oldest = min((number for _, number in tasks), default=0)
+        return max(own, default=-(1 << 30)), len(tasks), -oldest
 
     def _place(self, site: Site, shape: Vector, with_victims: bool) -> bool:
         self._level = self._guaranteeing(shape)
@@ -198,11 +175,6 @@ class Planner:
         self._planned = tuple(map(add, self._planned, shape))
         site.free, site.reserved = tuple(map(sub, site.free, shape)), tuple(map(sub, site.reserved, reserved))
         site.claimed, site.tasks = tuple(map(add, site.claimed, shape)), site.tasks + 1
-        if (filled := self._state.filled) is not None:
-            site.taken = tuple(map(add, site.taken, map(sub, shape, reserved)))
-            if min(filled.room_after(self._client.team, site.pool, site.taken), default=0) < 0:
-                self._filling.add(site.pool)
-                site.fills = True
         return True
 
     def _choose(self, site: Site, shape: Vector) -> list[Holding] | None:
@@ -236,9 +208,7 @@ class Planner:
                 continue
             if (holder := _holder_of(one)) not in may_end:
                 may_end[holder] = self._may_end(holder)
-            if may_end[holder] and one.is_protected and victims:  # it is judged when the others have been freed
-                break
-            if may_end[holder] and not self._is_spared(one):
+            if may_end[holder]:
                 victims.append(one)
                 end = index + 1
                 if len(victims) == at_most:
@@ -266,11 +236,7 @@ class Planner:
 
     def _lacking(self, site: Site, shape: Vector) -> list[int]:
         """The kinds of which the agent, or the quotas, have too little for one more task."""
-        room, filled = self._state.room(self._client), self._state.filled
-        if filled is not None and not filled.may_fill(self._client, site.pool, self._filling):
-            left = filled.room_after(self._client.team, site.pool, site.taken)
-            if min(left, default=0) >= 0:  # otherwise it fills the agent already
-                room[: len(left)] = map(min, room, left)
+        room = self._state.room(self._client)
         return [
             place
             for place, amount in enumerate(shape)
@@ -288,8 +254,6 @@ class Planner:
             site.free = tuple(map(add, site.free, usable))
             site.reserved = tuple(map(add, site.reserved, map(add, usable, change)))
             self._charge(client, change, is_promise=is_offer)
-            if self._state.filled is not None and client.team == self._client.team:
-                site.taken = tuple(map(add, site.taken, change))
 
     def _charge(self, client: RoleMember, vector: Vector, is_promise: bool = False) -> None:
         self._count(client, vector, is_promise, 1)
@@ -304,8 +268,6 @@ class Planner:
             client.account.charge(vector, sign)
             for meter in (meter for one in client.account.chain for meter in one.guaranteed) if is_promise else ():
                 self._promised[meter] += sign * vector[meter.place]
-        if self._state.filled is not None:
-            self._state.filled.teams.charge(client, vector, sign)
 
     def _guaranteeing(self, shape: Vector) -> Account | None:
         """The deepest account of the client whose guarantee covers one more task, or None.
@@ -332,14 +294,6 @@ class Planner:
             ):
                 return account
         return None
-
-    def _is_spared(self, holding: Holding) -> bool:
-        if not (holding.is_protected and self.evicts) or self._state.outranks(self._client, holding.client):
-            return False
-        meters = () if holding.client.account is None else holding.client.account.meters
-        is_spared = all(self._short.isdisjoint(meter.chain) for meter in meters if holding.unreserved[meter.place])
-        self.has_spared |= is_spared
-        return is_spared
 
     def _may_end(self, holder: Holder) -> bool:
         client, is_offer = holder

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated
 
@@ -87,10 +88,10 @@ def _warn_of_agents(cluster: Connection, table: AccessTable) -> None:
     if not table.enforced or len({role.partition("/")[0] for rule in table.rules for role in rule.roles}) < 2:
         return
     access = Access(table)
-    if on_host := sorted(name for name in access.first_roles if not access.is_kept_off_host_network(name)):
+    if on_host := sorted(name for name in access.restricted if not access.is_kept_off_host_network(name)):
         note(f"warning: {_some(on_host, 'access show')}: {ON_HOST_NETWORK}")
     decided = {name for rule in table.rules if rule.segment for name in (rule.name, *rule.members)}
-    if undecided := sorted(access.first_roles.keys() - decided - set(on_host)):
+    if undecided := sorted(access.restricted - decided - set(on_host)):
         note(f"warning: {_some(undecided, 'access show')}: {WITHOUT_SEGMENT}")
     if sharing := _without_own_user(access):
         note(f"warning: {_some(sharing, 'access show')}: {SHARED_USER}")
@@ -104,8 +105,8 @@ def _warn_of_agents(cluster: Connection, table: AccessTable) -> None:
 
 def _without_own_user(access: Access) -> list[str]:
     """The principals of teams that may use a Unix user which can reach another team's files or processes."""
-    uses = [(name, user) for name in sorted(access.first_roles) for user in access.grant(name).users]
-    teams = Counter(user for _, user in {(access.home_of(name), user) for name, user in uses})
+    uses = [(name, user) for name in sorted(access.restricted) for user in access.grant(name).users]
+    teams = Counter(user for _, user in {(access.team_of(name), user) for name, user in uses})
     return [*dict.fromkeys(name for name, user in uses if user in ("root", "0", AGENT_USER) or teams[user] > 1)]
 
 
@@ -114,14 +115,13 @@ def _some(names: list[str], command: str) -> str:
     return ", ".join(names[:MAX_NAMES]) + more
 
 
-def _warn_of_shared_roles(table: AccessTable) -> None:
-    """Name the roles that several teams use and that count for none. Sharing one can be intended, so it is allowed."""
-    access = Access(table)
-    used = {role.partition("/")[0] for name in access.first_roles for role in access.grant(name).roles}
-    for role in sorted(used - {*access.role_owners, DEFAULT_ROLE}):
+def _suggest_quotas(cluster: Connection, rules: Iterable[AccessRule]) -> None:
+    """Name the top-level roles of these rules that have no quota."""
+    roles = {role.partition("/")[0] for rule in rules for role in rule.roles} - {DEFAULT_ROLE}
+    for role in sorted(roles - {row["role"] for row in cluster.query("quotas")}):
         note(
-            f"warning: several teams have the role {role}, so its reservations and guarantee count for no team's "
-            "default limit; let them share only *"
+            f"the role {role} has no quota, so it may fill the cluster, and nothing is kept free for it; set one: "
+            f"mesos-actor quota set {role} --guarantee cpus:N,mem:SIZE --limit cpus:N,mem:SIZE"
         )
 
 
@@ -139,7 +139,7 @@ def _change(cluster: Connection, before: AccessTable, change: ChangeAccess, dry_
     for row in frameworks:
         if problem := access.roles_error(row["principal"], row["roles"]):
             note(f"{row['name']} ({row['framework_id']}) keeps its tasks but can start none: {problem}")
-    _warn_of_shared_roles(after)
+    _suggest_quotas(cluster, change.rules)
     _warn_of_agents(cluster, after)
 
 
@@ -211,7 +211,6 @@ def show(
         print(json.dumps({"enforced": table.enforced, "rules": [msgspec.structs.asdict(one) for one in table.rules]}))
     else:
         _print(table)
-        _warn_of_shared_roles(table)
         _warn_of_agents(cluster, table)
 
 

@@ -35,7 +35,6 @@ QUOTAS = (
     *resource_columns("consumed", "limits", rank=1),
     Column("GUARANTEE", _amounts("guarantees")),
     Column("LIMIT", _amounts("limits")),
-    Column("DEFAULT LIMIT", _amounts("default_limits"), optional=1),
     Column("OFFERED", _amounts("offered"), optional=4),
 )
 
@@ -53,7 +52,7 @@ def list_quotas(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """The roles with a quota or a default limit, and what each consumes with those below it: `2/4` is 2 of 4."""
+    """The roles with a quota, and what each consumes with those below it: `2/4` is 2 of 4."""
     print_rows(cluster.query("quotas"), QUOTAS, as_json, "no role has a quota")
 
 

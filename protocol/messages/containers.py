@@ -48,7 +48,7 @@ class LaunchContainer(Message, frozen=True):
     """Set for a client's container while no table is enforced: make it `private` if the host can. It then has none
     of the other restrictions of a team's container."""
     team_name: str = ""
-    """The team whose bounds and image cache apply (`Access.team_of`); empty if none do."""
+    """The team whose bounds and image cache apply (`Access.team_in_role`); empty if none do."""
     replaces_host_network: bool = False
     """Set if the command asked for the host's network, and has `bridge` by the access table. All its `ports` resources
     are then published under their own numbers."""

@@ -8,11 +8,10 @@ from typing import Final
 
 from ..container_settings import ContainerSettings
 from ..messages.check_values import COMMAND, HTTP, HTTPS, TCP
-from ..messages.values import NO_LIMITS, UNLIMITED, ExecutorInfo, RLimit, Task, TaskLimits
+from ..messages.values import NO_LIMITS, UNLIMITED, RLimit, Task, TaskLimits
 from ..resources import ranges
 from ..resources.bundle import Resources
 from ..resources.text import scalar_text
-from .limits import OWN_ONLY
 
 MIN_MEM_BYTES: Final = 32 << 20
 """The least that any container gets (isolation/cgroups/limits.py). A quota would not count all of a smaller request."""
@@ -25,20 +24,8 @@ together get at most half."""
 PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
 """About the processor time that the agent needs for one probe, outside the task's limits. A command's supervisor is a
 Python process."""
-MAX_EXECUTOR_STRINGS = 2_000
-"""The arguments, variables and URIs of a custom executor among several teams. Its agent encodes them for each task."""
-MEM_PER_STRING_BYTES, MEM_PER_CHARACTER_BYTES = 1_024, 32
-"""What a task must request for each argument, name and value of its command, and for each character in them. A
-starting task keeps the launcher's copy outside its limit, which then takes about a sixth of the request at most."""
-MAX_TASK_LABELS: Final = 100
-"""Each label adds to the time of a request for an agent's state, also after its task has ended."""
-MAX_DISCOVERY_ITEMS: Final = 200
-"""The ports and labels of a task's discovery. Each gateway decodes them at every change of the task."""
 MAX_IO_WEIGHT: Final = 100
 """The weight of a task that sets none."""
-IO_RATES: Final = ("io_read_bytes", "io_write_bytes", "io_reads", "io_writes")
-"""Limits that a team may not set among several. A throttled request keeps its pages locked, which stops every other
-reader of that file, the agent included. Its task cannot be killed until it completes."""
 MAX_RLIMITS: Final = {
     "nice": 0,
     "rtprio": 0,
@@ -120,37 +107,3 @@ def _excess(field: str, value: int | None, most: int | None, unit: str = "") -> 
 
 def _shown(value: int, unit: str = "") -> str:
     return "unlimited" if value == UNLIMITED else f"{value}{unit}"
-
-
-def among_teams_error(task: Task) -> str | None:
-    """Why the task exceeds a limit that applies only among several teams, or None."""
-    if len(task.labels) > MAX_TASK_LABELS:
-        return f"it has {len(task.labels)} labels; among several teams, use at most {MAX_TASK_LABELS}"
-    if found := task.discovery:
-        count = len(found.labels) + sum(1 + len(port.labels) for port in found.ports)
-        if count > MAX_DISCOVERY_ITEMS:
-            return f"its discovery has {count} ports and labels; among several teams, use at most {MAX_DISCOVERY_ITEMS}"
-    limits = task.limits if task.executor is None else task.executor.limits
-    if rate := next((field for field in IO_RATES if getattr(limits, field) is not None), ""):
-        return f"limit '{OWN_ONLY[rate]}' is {getattr(limits, rate)}; among several teams, leave it out"
-    if limits.pinned_cpus and task.resources.revocable().millicpus():
-        return "limit 'pinned_cpus' would take revocable 'cpus' from the tasks that have them; leave it out"
-    if task.resources.revocable().mem_bytes():
-        return "its 'mem' is revocable; among several teams, request regular 'mem', and only revocable 'cpus'"
-    command = None if task.executor is None else task.executor.command
-    count = 0 if command is None else len(command.argv) + len(command.env) + len(command.uris)
-    if count > MAX_EXECUTOR_STRINGS:
-        most = f"among several teams, use at most {MAX_EXECUTOR_STRINGS}"
-        return f"its executor has {count} arguments, variables and URIs; {most}"
-    return _command_size_error(task.executor or task)
-
-
-def _command_size_error(one: Task | ExecutorInfo) -> str | None:
-    if one.command is None:
-        return None
-    strings = (*one.command.argv, *one.command.env, *one.command.env.values())
-    needed_bytes = len(strings) * MEM_PER_STRING_BYTES + sum(map(len, strings)) * MEM_PER_CHARACTER_BYTES
-    if needed_bytes <= max(MIN_MEM_BYTES, one.resources.mem_bytes()):
-        return None
-    needed = f"{-(-needed_bytes >> 20)} MiB of 'mem'"
-    return f"among several teams, its arguments and variables need {needed}; request that much, or use a file"

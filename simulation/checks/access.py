@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import ClassVar
 
 import msgspec
 
-from ...actors.master_parts.tables.entries import TaskEntry
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.access import AccessRule, AccessTable
 from ...protocol.messages.base import Message
@@ -32,7 +30,6 @@ from ...protocol.messages.registry import (
     SetSecret,
     SetWeight,
 )
-from ...protocol.messages.scheduler import Accept, AcceptGang, Acknowledge, Decline, Update
 from ...protocol.messages.secrets import PutSecret
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.messages.watching import Changes
@@ -240,49 +237,8 @@ class SecretsStaySecret(ClusterInvariant):
             self.fail(f"a secret is in {where}")
 
 
-class TeamsMemoryIsBounded(KnowsTheRules):
-    """The labels, executors' data and updates' data that a leader keeps for a team stay within its bounds.
-    The team's work must have begun under an enforced table and this leader: agents report older tasks."""
-
-    name = "teams-memory-is-bounded"
-    looks_at = (*KnowsTheRules.looks_at, Accept, AcceptGang, Acknowledge, Decline, Update)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        self._terms: set[int] = set()
-
-    def look(self, event: Event) -> None:
-        super().look(event)
-        if isinstance(event.message, Leading):
-            self._terms.add(event.message.term)
-        if len(self.tables) == 1 or len(self._terms) > 1 or (leader := self.sim.leading()) is None:
-            return
-        cluster = leader.cluster
-        limit_bytes, live, past = cluster.settings.max_memory_bytes_per_team, Counter[str](), Counter[str]()
-        reasons = Counter[str]()
-        for one in (*cluster.frameworks.values(), *cluster.completed) if 0 < limit_bytes < MAX_CHECKED_BYTES else ():
-            if not (team := self.bounded_team(one.framework_id, one.info.principal)):
-                continue
-            executors = (agent.executors.get(one.framework_id, {}).values() for agent in cluster.agents.values())
-            live[team] += sum(len(executor.info.data) for some in executors for executor in some)
-            live[team] += sum(len(status.data) for task in one.tasks.values() for status in task.waiting)
-            live[team] += _labels_bytes(one.tasks.values())
-            live[team] += sum(len(change[3]) for task in one.tasks.values() for change in task.history[1:-1])
-            reasons[team] += sum(map(len, list(one.declines.values())[1:]))
-            past[team] += _labels_bytes(one.completed) + sum(len(name + text) for _, _, name, text in one.refusals)
-        for what, sizes, quarters in (("live", live, 5), ("past", past, 1), ("decline", reasons, 1)):
-            most_bytes = limit_bytes * quarters // 4
-            for team, size_bytes in sizes.items():
-                if size_bytes > most_bytes:
-                    self.fail(f"the leader keeps {size_bytes} bytes of {what} data of {team!r}, above {most_bytes}")
-
-
 def _encoded_bytes(value: object) -> int:
     return len(msgspec.msgpack.encode(value))
-
-
-def _labels_bytes(tasks: Iterable[TaskEntry]) -> int:
-    return sum(len(name) + len(value) for task in tasks for name, value in task.summary.labels.items())
 
 
 ACCESS: tuple[type[ClusterInvariant], ...] = (
@@ -290,5 +246,4 @@ ACCESS: tuple[type[ClusterInvariant], ...] = (
     TeamsSeeOnlyTheirOwn,
     OrdersAreAuthorizedAndAudited,
     SecretsStaySecret,
-    TeamsMemoryIsBounded,
 )

@@ -1,15 +1,15 @@
-"""Invariants of oversubscription: what an agent lends, when it takes that back, and what a team can take by it."""
+"""Invariants of oversubscription: what an agent lends, and when it takes that back."""
 
 from __future__ import annotations
 
 from collections import Counter
 
-from ...actors.agent_parts.workload import Executor, TaskRun
+from ...actors.agent_parts.workload import TaskRun
 from ...actors.master import Master
 from ...actors.master_parts.tables.offer_table import Outstanding
 from ...protocol.messages.containers import ContainerUsage, Usage
 from ...protocol.priorities import REVOCABLE_LABEL
-from ...protocol.resources.bundle import MIB, MILLI, Resources, total
+from ...protocol.resources.bundle import MIB, MILLI, total
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
 from .base import ClusterInvariant
@@ -36,8 +36,7 @@ class OnlySpareResourcesAreLent(OffersInvariant):
 
 class LentResourcesReturn(ClusterInvariant):
     """While revocable tasks run that are not being killed, the memory and CPU time of an agent's containers do not stay
-    above its budget for three measurements. Among several teams, CPU time beyond a request does not count, and no
-    borrowed memory stays."""
+    above its budget for three measurements."""
 
     name = "lent-resources-return"
     looks_at = (ContainerUsage,)
@@ -54,7 +53,6 @@ class LentResourcesReturn(ClusterInvariant):
         assert isinstance(message, ContainerUsage)
         process, count, before = self._above.get(machine.name, (0, 0, {}))
         used, borrowed = Counter[str](), Counter[str]()
-        has_rivals = machine.actor.workload.access.has_rivals
         for usage in message.usages:
             owner, last = (
                 machine.actor.workload.containers.get(usage.container_id),
@@ -62,9 +60,6 @@ class LentResourcesReturn(ClusterInvariant):
             )
             millicpus = (usage.cpu_time_ms - last.cpu_time_ms) * 10**6 // max(1, usage.timestamp_us - last.timestamp_us)
             load = Counter(cpus=millicpus, mem=usage.rss_bytes * MILLI // MIB)
-            if has_rivals:
-                asked = Resources() if owner is None else _requested(owner)
-                load = Counter(cpus=min(millicpus, asked.millicpus()), mem=asked.revocable().scalar("mem"))
             if not (isinstance(owner, TaskRun) and owner.task.resources.revocable()):
                 used += load
             elif owner.kill_grace_ms is None:
@@ -74,45 +69,13 @@ class LentResourcesReturn(ClusterInvariant):
             for name in borrowed
         }
         is_above = any((used[name] + borrowed[name]) * 1_000 > budget[name] for name in borrowed)
-        is_above |= has_rivals and "mem" in borrowed
         count = count + 1 if is_above and process == machine.host.incarnation else 0
         self._above[machine.name] = (machine.host.incarnation, count, {one.container_id: one for one in message.usages})
         if count >= 3:
             self.fail(f"{machine.name} uses {dict(used)}, and still lends {dict(borrowed)}")
 
 
-class IdleTimeEvictsNobody(ClusterInvariant):
-    """Among several teams, an agent preempts revocable tasks only if its containers together have requested more cpus
-    than its budget, or if one has borrowed memory."""
-
-    name = "idle-time-evicts-nobody"
-    looks_at = (ContainerUsage,)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        #: agent -> how many tasks it had preempted at its last measurement
-        self._preempted: dict[str, int] = {}
-
-    def look(self, event: Event) -> None:
-        machine = self.agent_on(event.host)
-        if machine is None or not machine.up:
-            return
-        workload, settings = machine.actor.workload, machine.settings
-        before, count = self._preempted.get(machine.name, 0), workload.counters.executors_preempted
-        self._preempted[machine.name] = count
-        if count > before and workload.access.has_rivals:
-            asked = total(map(_requested, workload.containers.values()))
-            is_within = asked.millicpus() * 1_000 <= settings.resources.millicpus() * settings.oversubscription_permille
-            if is_within and not asked.revocable().mem_bytes():
-                self.fail(f"{machine.name} has preempted a task, and all have requested only {asked}")
-
-
-def _requested(owner: TaskRun | Executor) -> Resources:
-    return owner.task.resources if isinstance(owner, TaskRun) else owner.total.now()[0]
-
-
 LENDING: tuple[type[ClusterInvariant], ...] = (
     OnlySpareResourcesAreLent,
     LentResourcesReturn,
-    IdleTimeEvictsNobody,
 )

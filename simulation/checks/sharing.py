@@ -24,7 +24,7 @@ from ...protocol.messages.scheduler import AcceptGang
 from ...protocol.messages.values import Offer
 from ...protocol.ownership import PREEMPTION
 from ...protocol.priorities import priority_of
-from ...protocol.resources.bundle import MILLI, total
+from ...protocol.resources.bundle import total
 from ...protocol.validation.quotas import lineage
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
@@ -65,14 +65,12 @@ class OffersInvariant(ClusterInvariant):
 
 
 class QuotasHold(OffersInvariant):
-    """No offer takes a role above a limit or the default limit, or takes what the guarantee of another top-level
-    role needs."""
+    """No offer takes a role above a limit, or takes what the guarantee of another top-level role needs."""
 
     name = "quotas-hold"
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
         quotas = {str(role): quota for role, quota in master.cluster.quotas.items()}
-        self._check_default_limits(master, new)
         if not quotas:
             return
         consumed, free = role_consumption(master), self._free(master)
@@ -92,21 +90,6 @@ class QuotasHold(OffersInvariant):
                 )
                 if not is_guaranteed and free[name] < (needed := sum(max(0, amount) for amount in unmet)):
                     self.fail(f"{offer.offer_id} leaves {name} {free[name]} free, and guarantees need {needed}")
-
-    def _check_default_limits(self, master: Master, new: list[Outstanding]) -> None:
-        cluster = master.cluster
-        if cluster.access.team_count < 2:
-            return
-        totals = total(agent.total for agent in cluster.agents.values()).scalars()
-        for offer in (one.offer for one in new):
-            team = lineage(offer.role)[0]
-            quotas = [quota for role, quota in cluster.quotas.items() if lineage(role)[0] == team]
-            for name in offer.resources.unreserved().scalars() if team in cluster.access.top_roles else ():
-                most = totals[name] * cluster.settings.default_limit_permille // 1_000 + MILLI
-                most = max(most, sum(quota.guarantees.get(name, 0) for quota in quotas))
-                is_limited = any(quota.role == team and name in quota.limits for quota in quotas)
-                if not is_limited and (amount := role_consumption(master, [team])[team][name]) > most:
-                    self.fail(f"{offer.offer_id} takes '{team}' to {name} {amount}, beyond the default limit")
 
     def _free(self, master: Master) -> Counter[str]:
         free: Counter[str] = Counter()
@@ -191,8 +174,7 @@ class GangsAreWhole(OffersInvariant):
 
 
 class GangsPreemptForAll(ClusterInvariant):
-    """A gang's preemption claims room for all its tasks. Only among several teams, and if a guarantee covers the whole
-    gang, may it begin with a part."""
+    """A gang's preemption claims room for all its tasks."""
 
     name = "gangs-preempt-for-all"
     looks_at = ("timer claims",)
@@ -205,15 +187,13 @@ class GangsPreemptForAll(ClusterInvariant):
         leader = self.sim.leading_host()
         if leader is None or leader.name != event.host or (policy := policy_of(leader.actor.allocator)) is None:
             return
-        cluster, claims = leader.actor.cluster, [one for one in policy.state.claims.values() if not one.is_weak]
+        claims = [one for one in policy.state.claims.values() if not one.is_weak]
         for client in dict.fromkeys(one.client for one in claims if one not in self._judged):
             if client.wanted is None or not client.wanted.is_gang:
                 continue
             size = total(demand.shape for demand in client.wanted.demands for _ in range(demand.count))
             claimed = sum(sum(one.vector) for one in claims if one.client is client)
-            guarantees = (one.guarantees for role, one in cluster.quotas.items() if role in lineage(client.role))
-            is_guaranteed = any(one and all(size.scalar(k) <= most for k, most in one.items()) for one in guarantees)
-            if claimed < sum(size.scalars().values()) and not (is_guaranteed and cluster.access.team_count > 1):
+            if claimed < sum(size.scalars().values()):
                 self.fail(f"{client.framework_id} preempts for only a part of its gang of {size}")
         self._judged = set(claims)
 
@@ -245,7 +225,7 @@ class GangsKnowTheirPeers(ClusterInvariant):
 class DemandIsServed(OffersInvariant):
     """A framework whose declared demand fits its quota is passed over in a bounded number of allocations:
     STARVATION_RUNS + 1 for each framework that waits. It is passed over if another gets an offer that it could have
-    used. A team that goes last because of its idle offers has no such right."""
+    used."""
 
     name = "demand-is-served"
 
@@ -262,8 +242,9 @@ class DemandIsServed(OffersInvariant):
         for client in state.waiting:
             if (client.framework_id, client.role) not in served:
                 runs, crowd = known.get(client, (0, 0))
-                yields = ranges.is_outranked(client) or client.top_role in state.last_teams
-                runs += not yields and any(self._could_use(state, client, one.offer) for one in new)
+                runs += not ranges.is_outranked(client) and any(
+                    self._could_use(state, client, one.offer) for one in new
+                )
                 crowd = max(crowd, len(state.waiting) + len(served))
                 self._passed[client] = (runs, crowd)
                 if runs > (STARVATION_RUNS + 1) * crowd:

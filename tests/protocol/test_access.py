@@ -98,13 +98,6 @@ def test_who_may_do_what_to_a_framework(principal: str, roles: str, expected: st
     assert [action for action, allowed in found.items() if allowed] == expected.split()
 
 
-def test_a_key_without_a_rule_is_paused_like_a_team() -> None:
-    access = Access(AccessTable((rule("ann", roles="ads"), rule("wendy", roles="web")), enforced=True))
-
-    names = ("ann", "eve", "cluster", "agent:h", "executor:c", "")
-    assert [access.timed_team(name) for name in names] == ["@ads", "eve", "", "", "", ""]
-
-
 def test_an_order_that_is_not_listed_needs_all_rights() -> None:
     assert [ACCESS.order_error(name, "NewOrder") is None for name in ("bob", "olga", "cluster")] == [False, True, True]
 
@@ -223,8 +216,8 @@ def test_an_agent_refuses_more_processes_than_its_default() -> None:
 def test_a_team_is_a_top_level_role(principal: str, role: str, team: str) -> None:
     rules = (rule("a", roles="eng/x eng"), rule("b", roles="* eng/x"), rule("c", roles="*"), rule("olga", rights="all"))
 
-    assert Access(AccessTable(rules, True)).team_of(principal, role) == team
-    assert Access().team_of(principal, role) == ""
+    assert Access(AccessTable(rules, True)).team_in_role(principal, role) == team
+    assert Access().team_in_role(principal, role) == ""
 
 
 def test_a_principal_can_be_opened_although_its_group_has_a_segment() -> None:

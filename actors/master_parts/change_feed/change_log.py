@@ -24,8 +24,6 @@ class ChangeLog:
         """The position before the first of `notes`."""
         self.note: Callable[[Changed], None] = _ignore
         """Logs a change. Call it in the same turn as the change, before or after."""
-        self.ended_bytes = 0
-        """The size of all teams' tasks that have ended in this term. A note keeps its task in memory."""
 
     @property
     def end(self) -> int:

@@ -25,13 +25,9 @@ from .change_rows import Rows
 MAX_WATCHERS = 100
 """Enough for the gateway of each master, and for some watchers of operators."""
 MAX_CLIENT_WATCHERS, MAX_PER_CLIENT = 50, 4
-"""Of those, the ones with a client's key, and with the same key. A further one replaces that key's least recent.
-A team gets half of the places that the others leave."""
+"""Of those, the ones with a client's key, and with the same key. A further one replaces that key's least recent."""
 MAX_NOTES = 100_000
 """Limit on changes buffered for a watcher. A watcher that lags further starts again with a snapshot."""
-MAX_ENDED_BYTES, MAX_TEAM_ENDED_BYTES = 512 << 20, 64 << 20
-"""Among several teams, so does a watcher if tasks of this size end while it does not catch up, because it keeps them in
-memory. The second limit is for a team's watcher."""
 MAX_PAST_FRAMEWORKS = 1_000
 """A client's watcher starts again once it has been sent this many more frameworks than the leader has."""
 NOTES_PER_MESSAGE = 4_000
@@ -44,15 +40,13 @@ PAUSE_PER_NOTE_US = 100
 
 
 class _Watcher:
-    __slots__ = ("access_digest", "asked", "client", "copy", "goal", "heard_us", "position", "principal", "shown")
+    __slots__ = ("access_digest", "asked", "client", "copy", "heard_us", "position", "principal", "shown")
 
-    def __init__(self, position: int, client: str, access_digest: str, ended_bytes: int) -> None:
+    def __init__(self, position: int, client: str, access_digest: str) -> None:
         self.client, self.access_digest = client, access_digest
         """The principal, unless it has the cluster's key; and the access table by which its copy was filtered."""
         self.position = position
         """Once the watcher has received `copy`, it has all changes before this position."""
-        self.goal = position, ended_bytes
-        """The log's `end` and `ended_bytes` when the watcher last reached its goal."""
         self.copy: list[Changed] = []
         """The keys of the initial snapshot, until it has been sent."""
         self.principal = ""
@@ -91,8 +85,7 @@ class Watchers:
         restarted = message.term != self.term.number or not self.log.covers(message.position)
         if client and (watcher is None or watcher.access_digest != digest or self._has_long_past(watcher)):
             restarted = True
-        is_team = bool(self.cluster.access.timed_team(client))
-        if is_team and watcher is not None and (message.position < watcher.position or self._lags(watcher)):
+        if client and watcher is not None and self.log.end - min(message.position, watcher.position) > MAX_NOTES:
             restarted = True
         if message.copied and not restarted:
             here = watcher is not None and watcher.position == message.position
@@ -100,7 +93,7 @@ class Watchers:
         if watcher is None or restarted:
             self.log.begin()
             position = self.log.end if restarted else message.position
-            watcher = self.watchers[sender] = _Watcher(position, client, digest, self.log.ended_bytes)
+            watcher = self.watchers[sender] = _Watcher(position, client, digest)
             watcher.copy = self.rows.everything() if restarted else []
         again = sender in self._waiting and watcher.asked == message.operation_id
         watcher.asked, watcher.heard_us, watcher.principal = message.operation_id, ctx.now_us, ctx.principal
@@ -109,24 +102,14 @@ class Watchers:
             self._copy(ctx, sender, watcher, message.copied if not restarted else 0)
             return
         watcher.copy, watcher.position = [], message.position
-        if watcher.position >= watcher.goal[0]:
-            watcher.goal = self.log.end, self.log.ended_bytes
         self._drop()
-        # A team pays for the time of a handler, but not for that of a timer.
-        if again or (is_team and self.log.end > watcher.position):
+        if again:
             self._answer(ctx, sender, watcher)
         elif self.log.end > watcher.position:
             self.timers.reset(ctx, "changes", max(0, self._next_us - ctx.now_us))
 
     def _has_long_past(self, watcher: _Watcher) -> bool:
         return len(watcher.shown) > len(self.cluster.frameworks) + len(self.cluster.completed) + MAX_PAST_FRAMEWORKS
-
-    def _lags(self, watcher: _Watcher) -> bool:
-        if self.log.end - watcher.position > MAX_NOTES:
-            return True
-        access = self.cluster.access
-        limit_bytes = MAX_TEAM_ENDED_BYTES if access.timed_team(watcher.client) else MAX_ENDED_BYTES
-        return access.team_count > 1 and self.log.ended_bytes - watcher.goal[1] > limit_bytes
 
     def _admits(self, ctx: Context, sender: Address, message: Watch, client: str) -> bool:
         """Whether the sender may watch, and there is room for it. Otherwise it is sent a refusal."""
@@ -139,10 +122,8 @@ class Watchers:
             self.watchers.pop(where, None)
             self._waiting.pop(where, None)
         most = MAX_CLIENT_WATCHERS if client else MAX_WATCHERS
-        access, others = self.cluster.access, [one.client for one in self.watchers.values() if one.client or not client]
-        if len(others) < most and not (
-            access.timed_team(client) and access.is_full_for(client, len(others), most, others)
-        ):
+        others = [one for one in self.watchers.values() if one.client or not client]
+        if len(others) < most:
             return True
         text = f"{len(others)} watch this master already, and leave no place for this key; ask again later"
         self.replies.refuse(ctx, sender, message, "full", text)
@@ -190,7 +171,7 @@ class Watchers:
     def give_up(self, ctx: Context, _rest: str) -> None:
         """Drop watchers that have timed out or lag too far."""
         for where, watcher in list(self.watchers.items()):
-            late = ctx.now_us - watcher.heard_us > AWAY_US or self._lags(watcher)
+            late = ctx.now_us - watcher.heard_us > AWAY_US or self.log.end - watcher.position > MAX_NOTES
             if late and where not in self._waiting:
                 del self.watchers[where]
         self._drop()

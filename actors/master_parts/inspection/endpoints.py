@@ -122,10 +122,10 @@ def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sou
         qualified = list(filter(is_in_role, _named(viewer, cluster, wanted.removesuffix(ending))))
         found = qualified or [source for source in found if is_in_role(source) or is_operators(source)]
         found = list(filter(is_entitled, found)) or found  # a former member's framework keeps its role
-    teams = [access.home_of(source[0].info.principal) for source in found]
+    teams = [access.team_of(source[0].info.principal) for source in found]
     if len(set(teams)) < 2:
         return found
-    own = [source for source, team in zip(found, teams, strict=True) if team == access.home_of(viewer.principal)]
+    own = [source for source, team in zip(found, teams, strict=True) if team == access.team_of(viewer.principal)]
     return list(filter(is_operators, found)) or own
 
 

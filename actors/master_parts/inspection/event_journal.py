@@ -79,7 +79,7 @@ class EventJournal:
         if len(self.topics[topic]) == MAX_EVENTS:
             self.topics[topic] = deque(newest_events(self.topics[topic], MAX_EVENTS * 9 // 10), MAX_EVENTS)
         known = self._cluster.frameworks.get(framework_id) or self._cluster.removed.get(framework_id)
-        return "" if known is None else self._cluster.access.home_of(known.info.principal)
+        return "" if known is None else self._cluster.access.team_of(known.info.principal)
 
     def write_soon(self, ctx: Context, topic: str, after: tuple[int, int]) -> None:
         """Schedule the write of the events after a position: at once if an order or a lost agent is among them, and

@@ -52,8 +52,8 @@ _NAMES_NOBODY = frozenset(
     | {"share", "suppressed", "too-small"}
 )
 """The reasons whose texts are about the framework itself. The text of any other reason is hidden."""
-_OWN_QUOTA = ("role '", "team '", "the cluster has only ")
-"""The beginnings of the texts of the reason `quota` that name only the framework's team, role or its parents."""
+_OWN_QUOTA = ("role '", "the cluster has only ")
+"""The beginnings of the texts of the reason `quota` that name only the framework's role or its parents."""
 
 
 def _numbered(rows: Iterable[Row], after: int) -> Iterator[Candidate]:
@@ -217,8 +217,6 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
         one for one in framework.info.roles if not view.cluster.access.may_use_role(framework.info.principal, one)
     ]:
         standing["text"] = f"Its owner may not use the role '{lost[0]}' any more, so it gets no offers there"
-    if view.now_us < framework.meets_protection_until_us:
-        standing["protected"] = True
     yield standing | framework_row(view, framework) | ({"limit": limit} if limit else {})
     detailed = 0
     for found in view.allocator.explain(framework.framework_id, view.now_us):

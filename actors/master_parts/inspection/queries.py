@@ -4,7 +4,7 @@ Paging is stateless: `next` is the last row's position in an order that is stabl
 row that exists throughout appears once. A query scans at most `MAX_SCAN` candidates per turn, and a page exceeds
 `MAX_PAGE_BYTES` by at most one row. A page may therefore be short or empty and still have a `next`.
 
-The asking team pays for a query's time, so sources take their frameworks from the `Viewer`, which visits no others.
+Sources take their frameworks from the `Viewer`, which visits no others.
 """
 
 from __future__ import annotations

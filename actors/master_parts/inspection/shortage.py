@@ -15,9 +15,6 @@ MAX_SHAPES = 10
 def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Role) -> Row:
     """Return the fields `missing` (for the declared task that lacks least), `holders` and `advice`."""
     borrowed = total(one.shape.revocable() for one in framework.demands if one.role == role)
-    if borrowed.mem_bytes() and view.cluster.access.has_rivals:
-        advice = 'among several teams, no mem is lent; use --revocable-cpus, or revocable = "cpus"'
-        return {"missing": {}, "holders": [], "advice": advice}
     if borrowed:
         lends = (
             f"it lends {agent.revocable} in all"

@@ -12,7 +12,6 @@ from ....protocol.messages.agents import (
     RegisterAgent,
     Registered,
     ShutdownAgent,
-    ShutdownExecutor,
     ShutdownFramework,
 )
 from ....protocol.messages.registry import (
@@ -23,10 +22,9 @@ from ....protocol.messages.registry import (
     UpdateAgent,
 )
 from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost
-from ....protocol.messages.values import TaskReport
 from ....protocol.ownership import LOCAL
 from ....protocol.senders import Sender
-from ....protocol.task_state import TERMINAL, Reason
+from ....protocol.task_state import Reason
 from ....protocol.validation import rules as validation
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, recovers
@@ -322,18 +320,12 @@ class Agents:
             if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):
                 ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
         for double in joined.doubles:
-            self._kill_double(ctx, sender, double)
+            ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0))
         self._repeat_kills(ctx, sender, entry)
         for framework_id, executor_id in joined.lost:
             self.sessions.tell(ctx, framework_id, ExecutorLost(entry.agent_id, executor_id, framework_id=framework_id))
         self.offers.want_allocation(ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
-
-    def _kill_double(self, ctx: Context, sender: Address, task: TaskReport) -> None:
-        """Nothing counts such a task's resources. So among several teams, its executor gets no choice."""
-        ctx.send(sender, KillTask(self.term.number, task.framework_id, task.task_id, 0))
-        if task.executor_id and task.state not in TERMINAL and self.cluster.access.has_rivals:
-            ctx.send(sender, ShutdownExecutor(self.term.number, task.framework_id, task.executor_id, preempt=True))
 
     def _repeat_kills(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
         for (framework_id, task_id), grace_ms in list(entry.kills.items()):

@@ -6,10 +6,9 @@ message need no code of their own. The pass runs only while an agent is draining
 
 from __future__ import annotations
 
-from collections.abc import Container
 from itertools import islice
 
-from ....protocol.ids import AgentId, FrameworkId
+from ....protocol.ids import FrameworkId
 from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor
 from ....protocol.messages.hosts import HANDLES_DRAINS, AnswerInverseOffer, Drain, InverseOffer, InverseOffers
 from ....protocol.messages.registry import MarkGone, SetCordon
@@ -31,10 +30,6 @@ REPEAT_PASSES = 4
 """Unchanged inverse offers are sent again after this many passes."""
 EMPTY_PASSES = 20
 """How long an empty list of inverse offers is repeated."""
-TEAM_GRACE_MS = 300_000
-"""How long a forced drain without `max_grace_ms` waits for a team's tasks and executors, among several teams."""
-REPORT_MS = 5_000
-"""After the grace period, the time for an executor to report and exit, and for its framework to acknowledge."""
 
 
 class Drains:
@@ -51,25 +46,17 @@ class Drains:
         #: framework -> (the inverse offers last sent, passes since they changed)
         self._sent: dict[FrameworkId, tuple[list[InverseOffer], int]] = {}
         self._kills_left = 0
-        #: (agent, its forced drain, the deadline) -> when the evictions began in this term, or last had to wait
-        self._forced_us: dict[tuple[AgentId, Drain, int], int] = {}
 
     @timer("drains")
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self._kills_left = MAX_KILLS_PER_PASS
         wanted: dict[FrameworkId, list[InverseOffer]] = {framework_id: [] for framework_id in self._sent}
-        forced_us, self._forced_us = self._forced_us, {}
         for agent in self.cluster.vacating.values():
             self._add_inverse_offers(ctx, agent, wanted)
             if (drain := agent.drain) is not None and agent.connected:
-                late: Container[FrameworkId] = ()
                 if ctx.now_us >= agent.deadline_us:
-                    is_complete = self._evict(ctx, agent, drain)
-                    if drain.force:
-                        key = (agent.agent_id, drain, agent.deadline_us)
-                        self._forced_us[key] = forced_us.get(key, ctx.now_us) if is_complete else ctx.now_us
-                        late = self._end_late_teams(ctx, agent, drain, self._forced_us[key])
-                self._finish(ctx, agent, drain, late)
+                    self._evict(ctx, agent, drain)
+                self._finish(ctx, agent, drain)
         for framework_id, offers in wanted.items():
             self._send(ctx, framework_id, offers)
         if self.cluster.vacating or self._sent:
@@ -79,9 +66,8 @@ class Drains:
         framework = self.cluster.frameworks.get(framework_id)
         return framework is not None and HANDLES_DRAINS in framework.info.labels
 
-    def _evict(self, ctx: Context, agent: AgentEntry, drain: Drain) -> bool:
-        """Kill the tasks that no framework moves, and shut down their executors afterwards. Returns False if some
-        kills must wait for a later pass."""
+    def _evict(self, ctx: Context, agent: AgentEntry, drain: Drain) -> None:
+        """Kill the tasks that no framework moves, and shut down their executors afterwards."""
         live = [task for task in agent.tasks if task.state not in TERMINAL]
         doomed = (task for task in live if drain.force or not self._handles_drains(task.framework_id))
         due = (one for one in doomed if self.kills.would_hasten(one, drain.max_grace_ms))
@@ -90,38 +76,17 @@ class Drains:
             if (task.framework_id, task.task_id) not in agent.kills:
                 task.killed_by = DRAIN
                 self.kills.kill(ctx, task, -1)
-            if (
-                drain.max_grace_ms >= 0
-            ):  # only the agent knows the task's grace period; a second kill can only shorten it
+            # Only the agent knows the task's grace period, and a second kill can only shorten it.
+            if drain.max_grace_ms >= 0:
                 self.kills.kill(ctx, task, drain.max_grace_ms)
         busy = {(task.framework_id, task.executor_id) for task in live}
         for framework_id, executors in agent.executors.items():
             for executor_id in executors if drain.force or not self._handles_drains(framework_id) else ():
                 if (framework_id, executor_id) not in busy:
                     ctx.send(agent.address, ShutdownExecutor(self.term.number, framework_id, executor_id))
-        return next(due, None) is None
 
-    def _end_late_teams(self, ctx: Context, agent: AgentEntry, drain: Drain, since_us: int) -> Container[FrameworkId]:
-        """Once a forced drain's grace period is over, kill at once what teams still run, whatever delays they have
-        asked for. Returns their frameworks."""
-        grace_ms = drain.max_grace_ms if drain.max_grace_ms >= 0 else TEAM_GRACE_MS
-        if ctx.now_us < since_us + (grace_ms + REPORT_MS) * 1_000:
-            return ()
-        present = {*(task.framework_id for task in agent.tasks), *agent.executors}
-        frameworks = filter(None, map(self.cluster.frameworks.get, present))
-        late = {one.framework_id for one in frameworks if self.cluster.access.timed_team(one.info.principal)}
-        live = (task for task in agent.tasks if task.framework_id in late and task.state not in TERMINAL)
-        for task in islice((one for one in live if self.kills.would_hasten(one, 0)), self._kills_left):
-            self._kills_left -= 1
-            self.kills.kill(ctx, task, 0)
-        for framework_id, executors in agent.executors.items():
-            for executor_id in executors if framework_id in late else ():
-                ctx.send(agent.address, ShutdownExecutor(self.term.number, framework_id, executor_id, preempt=True))
-        return late
-
-    def _finish(self, ctx: Context, agent: AgentEntry, drain: Drain, late: Container[FrameworkId]) -> None:
-        """Record that the agent is empty. Remove it, if ordered, once the frameworks that are not `late` have
-        acknowledged the ends."""
+    def _finish(self, ctx: Context, agent: AgentEntry, drain: Drain) -> None:
+        """Record that the agent is empty. Remove it, if ordered, once the frameworks have acknowledged the ends."""
         drained = not agent.executors and all(task.state in TERMINAL for task in agent.tasks)
         if drained != agent.drained:
             agent.drained = drained
@@ -131,7 +96,7 @@ class Drains:
                 self.journal.add(ctx, "agent-drained", "no task or executor is left", agent.agent_id)
         if not drained or self.failures.is_busy(agent.agent_id):
             return
-        awaited = (task.framework_id for task in agent.tasks if task.framework_id not in late)
+        awaited = (task.framework_id for task in agent.tasks)
         if any(not drain.force or self.cluster.frameworks[framework_id].connected for framework_id in awaited):
             return
         if agent.down:

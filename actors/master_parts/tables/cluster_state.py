@@ -12,12 +12,14 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from ....protocol.access import Access
+from ....protocol.decoded_size import decoded_bytes
 from ....protocol.fair_bounds import evicted
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, node_of
 from ....protocol.messages.hosts import MachineId, Maintenance
 from ....protocol.messages.quotas import Quota
 from ....protocol.messages.registry import AgentRecord, FrameworkRecord
 from ....protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
+from ....protocol.ownership import TRUSTED
 from ....protocol.priorities import REVOCABLE_LABEL, priority_of
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.task_state import TERMINAL, Reason, TaskState
@@ -30,16 +32,18 @@ from ...allocator.policy import policy_of
 from ...problems.suspects import Suspect
 from ...settings import MasterSettings
 from ..change_feed.change_log import ChangeLog
-from .entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from .team_memory import TeamMemory
+from .entries import AgentEntry, ExecutorEntry, FrameworkEntry, PrincipalUsage, TaskEntry, text_bytes, update_bytes
 from .unreachable_tasks import UnreachableTasks
 
 __all__ = ["AgentEntry", "ClusterState", "ExecutorEntry", "FrameworkEntry", "TaskEntry"]
 
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
+ENTRY_BYTES = 1_000
+"""The memory of a plain task or a refused launch."""
 
 Key = tuple[FrameworkId, AgentId, Role]
+Refusal = tuple[int, AgentId, TaskId, str]
 K = TypeVar("K")
 V = TypeVar("V")
 
@@ -64,7 +68,7 @@ class ClusterState:
         self.not_reregistered: dict[AgentId, None] = {}
         self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
         self.access = Access()
-        self.memory = TeamMemory(self)
+        self.usages: dict[Principal, PrincipalUsage] = {}
         self.audit = AuditLog()
         self.secrets = SecretStore(tuple)
         self.weights: dict[Role, int] = {}
@@ -189,6 +193,8 @@ class ClusterState:
         if entry is None:
             limit = self.settings.max_completed_tasks_per_framework
             entry = FrameworkEntry(self.next_number(), record, limit)
+            if record.info.principal not in TRUSTED:
+                entry.usage = self.usages.setdefault(record.info.principal, PrincipalUsage())
             self.frameworks[record.framework_id] = entry
             self.allocator.add_framework(entry.framework_id, record.info.roles, ())
             self.allocator.set_framework_active(entry.framework_id, False)
@@ -237,13 +243,13 @@ class ClusterState:
         self.framework_index.put(entry.framework_id, record.info)
         entry.unregistered_us, entry.job = record.since_us, None
         if len(self.completed) == self.completed.maxlen and self.completed:
-            teams = (self.access.home_of(one.info.principal) for one in self.completed)
+            teams = (self.access.team_of(one.info.principal) for one in self.completed)
             (at,) = evicted(list(teams), 1) if self.access.enforced else (0,)
             self.changes.note(("framework", self.completed[at].framework_id))
-            if self.access.enforced:
+            if self.completed[at].usage is not None:
                 self.completed[at].shrink()
             del self.completed[at]
-        elif self.access.enforced and not self.completed.maxlen:
+        elif entry.usage is not None and not self.completed.maxlen:
             entry.shrink()
         self.completed.append(entry)
         self.flush()
@@ -259,6 +265,9 @@ class ClusterState:
         framework.tasks[task.task_id] = task
         agent.tasks[task] = None
         self.changes.note(task)
+        if framework.usage is not None:
+            framework.usage.tasks += 1
+            framework.usage.measure(task)
 
     def hold(self, agent: AgentEntry, framework: FrameworkId, role: Role, resources: Resources) -> None:
         """Count `resources` as used. The caller marks the tasks and executors that use them as `held`."""
@@ -310,11 +319,15 @@ class ClusterState:
             agent.tasks.pop(task, None)
             if agent.kills:
                 agent.kills.pop((task.framework_id, task.task_id), None)
-        task.waiting = []
+        waiting, task.waiting = task.waiting, []
         if framework is None:
             return
         if framework.tasks.get(task.task_id) is task:
             del framework.tasks[task.task_id]
+            if (usage := framework.usage) is not None:
+                usage.tasks -= 1
+                usage.task_bytes -= task.size_bytes
+                usage.update_bytes -= sum(map(update_bytes, waiting))
         if task.state is TaskState.UNREACHABLE:
             framework.unreachable[task.task_id] = task
             self.out_of_reach.setdefault(task.agent_id, {})[task] = None
@@ -329,10 +342,42 @@ class ClusterState:
         ring = framework.completed
         self.changes.note(task)
         if len(ring) == ring.maxlen:
-            self.changes.note(ring[0].number if ring else task.number)
+            oldest = ring[0] if ring else task
+            self.changes.note(oldest.number)
+            if oldest.size_bytes:
+                oldest.shrink()
         ring.append(task)
-        if self.access.enforced:
-            self.memory.add_past(framework, task)
+        if framework.usage is not None:
+            self._add_past(framework.usage, ENTRY_BYTES + task.size_bytes)
+
+    def add_refusal(self, framework: FrameworkEntry, refusal: Refusal) -> None:
+        """Remember a refused launch, for `why`."""
+        framework.refusals.append(refusal)
+        if framework.usage is not None:
+            self._add_past(framework.usage, _refusal_bytes(refusal))
+
+    def _add_past(self, usage: PrincipalUsage, size_bytes: int) -> None:
+        """Count an ended task or a refusal. Above the limit, evict down to half, from the largest frameworks."""
+        usage.past_bytes += size_bytes
+        if not 0 < (limit_bytes := self.settings.max_task_bytes_per_principal // 4) < usage.past_bytes:
+            return
+        sizes = {one: _past_bytes(one) for one in (*self.frameworks.values(), *self.completed) if one.usage is usage}
+        usage.past_bytes = 0
+        for at, (one, kept_bytes) in enumerate(sorted(sizes.items(), key=lambda pair: pair[1])):
+            while kept_bytes > (limit_bytes // 2 - usage.past_bytes) // (len(sizes) - at):
+                kept_bytes -= self._evict_oldest(one)
+            usage.past_bytes += kept_bytes
+
+    def _evict_oldest(self, framework: FrameworkEntry) -> int:
+        """Forget the framework's oldest ended task or refusal, and return its size in bytes."""
+        tasks, refusals = framework.completed, framework.refusals
+        if refusals and (not tasks or refusals[0][0] <= tasks[0].history[-1][0]):
+            return _refusal_bytes(refusals.popleft())
+        task = tasks.popleft()
+        size_bytes = ENTRY_BYTES + task.size_bytes
+        self.changes.note(task.number)
+        task.shrink()
+        return size_bytes
 
     def resize_rings(self) -> None:
         """Apply changed limits on the ended frameworks and tasks that are remembered. The oldest are forgotten."""
@@ -373,6 +418,11 @@ class ClusterState:
         agent.executors.setdefault(framework, {})[executor.info.executor_id] = executor
         self._executor_agents.setdefault(framework, {})[agent.agent_id] = None
         self.changes.note(("executor", agent.agent_id, framework, executor.info.executor_id))
+        self._count_executor(framework, executor, 1)
+
+    def _count_executor(self, framework_id: FrameworkId, executor: ExecutorEntry, sign: int) -> None:
+        if (framework := self.frameworks.get(framework_id)) is not None and framework.usage is not None:
+            framework.usage.task_bytes += sign * decoded_bytes(executor.info)
 
     def is_wanted(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorId) -> bool:
         """Whether an ended executor will be restarted. The agent ends all its tasks before it reports the exit, so any
@@ -391,8 +441,18 @@ class ClusterState:
             _discard(self._executor_agents, framework, agent.agent_id)
         if entry is not None:
             self.release(agent.agent_id, entry, framework)
+            self._count_executor(framework, entry, -1)
             self.changes.note(("executor", agent.agent_id, framework, executor))
         return entry
+
+
+def _refusal_bytes(refusal: Refusal) -> int:
+    return ENTRY_BYTES + text_bytes(refusal[2]) + text_bytes(refusal[3])
+
+
+def _past_bytes(framework: FrameworkEntry) -> int:
+    tasks_bytes = sum(ENTRY_BYTES + task.size_bytes for task in framework.completed)
+    return tasks_bytes + sum(map(_refusal_bytes, framework.refusals))
 
 
 def _discard(index: dict[K, dict[V, None]], key: K, value: V) -> None:

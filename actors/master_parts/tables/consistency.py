@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ....protocol.decoded_size import decoded_bytes
 from ....protocol.ids import FrameworkId, Role, node_of
 from ....protocol.resources.bundle import Resources, total
 from .cluster_state import ClusterState
-from .entries import AgentEntry, FrameworkEntry
+from .entries import AgentEntry, FrameworkEntry, update_bytes
 from .offer_table import OfferTable
 
 
@@ -19,6 +20,7 @@ def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:
     for framework in cluster.frameworks.values():
         found += _framework(cluster, framework)
     found += _addresses(cluster)
+    found += _usages(cluster)
     found += _offers(cluster, offers)
     silent = {agent.agent_id for agent in cluster.agents.values() if not agent.registered}
     if silent != set(cluster.not_reregistered):
@@ -81,6 +83,18 @@ def _framework(cluster: ClusterState, framework: FrameworkEntry) -> Iterator[str
             yield f"{where} has task {task_id} both alive and unreachable"
         if len({status.update_id for status in task.waiting}) != len(task.waiting):
             yield f"{where}: task {task_id} waits for one acknowledgement twice"
+
+
+def _usages(cluster: ClusterState) -> Iterator[str]:
+    for principal, usage in cluster.usages.items():
+        own = cluster.frameworks_of.get(principal, {})
+        tasks = [task for one in own for task in one.tasks.values()]
+        tables = (agent.executors.get(one.framework_id, {}) for one in own for agent in cluster.agents_of(one))
+        size_bytes = sum(decoded_bytes(one.info) for table in tables for one in table.values())
+        size_bytes += sum(task.size_bytes for task in tasks)
+        true = len(tasks), size_bytes, sum(update_bytes(status) for task in tasks for status in task.waiting)
+        if true != (usage.tasks, usage.task_bytes, usage.update_bytes):
+            yield f"principal {principal} has {true}, counted {usage}"
 
 
 def _addresses(cluster: ClusterState) -> Iterator[str]:

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from collections import deque
 
+import msgspec
 from msgspec.structs import replace
 
 from ....protocol.access import Access
+from ....protocol.decoded_size import OBJECT_BYTES, decoded_bytes
 from ....protocol.errors import LocalError
 from ....protocol.ids import (
     Address,
@@ -45,7 +47,7 @@ from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
 from ...actor import Context
 from ...reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
-from ...task_history import Change, note, with_killer
+from ...task_history import Change, brief, note, with_killer
 
 MAX_REFUSALS = 100
 """Refused launches remembered for a framework; the oldest is forgotten."""
@@ -53,6 +55,41 @@ MAX_DECLINES = 1_000
 """Limit on agents for which a framework's decline reason is stored; the oldest is evicted."""
 MAX_WHY = 200
 """Limit on the characters of a decline reason."""
+MAX_SMALL_BYTES = 4_096
+"""A task with more `size_bytes` loses its labels and texts when the leader forgets it."""
+
+
+class PrincipalUsage(msgspec.Struct, eq=False):
+    """What the leader keeps for the frameworks of one client key. Counts alone would not bound its memory: an executor
+    or an update may have 4 MiB. The sizes are estimates."""
+
+    tasks: int = 0
+    task_bytes: int = 0
+    """The `size_bytes` of its tasks and executors."""
+    update_bytes: int = 0
+    """Its unacknowledged updates."""
+    past_bytes: int = 0
+    """At least the size of its ended tasks and refused launches; exact after they were trimmed."""
+
+    def measure(self, task: TaskEntry) -> None:
+        """Update the `size_bytes` of a live task."""
+        summary = task.summary
+        size_bytes = decoded_bytes(summary) if summary.labels or summary.mounts or summary.discovery else 0
+        size_bytes += sum([2 * OBJECT_BYTES * (len(one.ranges) + len(one.items)) for one in task.resources.entries])
+        size_bytes += sum([text_bytes(change[3]) for change in task.history])
+        self.task_bytes += size_bytes - task.size_bytes
+        task.size_bytes = size_bytes
+
+
+def text_bytes(text: str) -> int:
+    """Return the memory of a text's characters. Python stores all as wide as the widest."""
+    return len(text) if text.isascii() else 4 * len(text)
+
+
+def update_bytes(status: Status) -> int:
+    """Return the estimated memory of an update."""
+    labels_bytes = decoded_bytes(status.labels) if status.labels else 0
+    return 6 * OBJECT_BYTES + len(status.data) + text_bytes(status.message) + labels_bytes
 
 
 class TaskEntry:
@@ -67,7 +104,6 @@ class TaskEntry:
         "executor_id",
         "forwarded",
         "framework_id",
-        "gang",
         "healthy",
         "held",
         "history",
@@ -77,6 +113,7 @@ class TaskEntry:
         "reported",
         "resources",
         "role",
+        "size_bytes",
         "state",
         "summary",
         "task_id",
@@ -120,10 +157,10 @@ class TaskEntry:
         self.healthy: bool | None = None
         #: the principal that requested the kill, unless the framework did
         self.killed_by = Principal("")
-        #: all tasks of its gang, if this leader has launched it in one
-        self.gang: tuple[TaskId, ...] = ()
         #: when the task was last reconciled with its agent
         self.asked_us = 0
+        #: for a client's task: the memory of its labels, ports and texts
+        self.size_bytes = 0
         #: (when, state, reason, message), oldest first
         self.history: list[Change] = [(now_us, state, "", "")]
 
@@ -151,6 +188,12 @@ class TaskEntry:
                 task.resources, task.held, task.queue = self.resources, True, queue[at:]
                 return task
         return None
+
+    def shrink(self) -> None:
+        """Free what is large in a forgotten task, which a queue or the change log may still refer to."""
+        if self.size_bytes > MAX_SMALL_BYTES:
+            self.summary, self.history, self.size_bytes = TaskSummary(self.summary.name), list(brief(self.history)), 0
+            self.resources = Resources(tuple(one for one in self.resources if one.scalar))
 
     def note(self, now_us: int, state: TaskState, reason: str, message: str) -> None:
         """Remember a change."""
@@ -343,7 +386,6 @@ class FrameworkEntry:
         "job",
         "last_resources",
         "lost_roles",
-        "meets_protection_until_us",
         "number",
         "operation_id",
         "progress",
@@ -357,6 +399,7 @@ class FrameworkEntry:
         "tasks",
         "unreachable",
         "unregistered_us",
+        "usage",
     )
 
     def __init__(self, number: int, record: FrameworkRecord, max_completed: int) -> None:
@@ -393,8 +436,10 @@ class FrameworkEntry:
         self.declines: dict[AgentId, str] = {}
         #: its last declared demand, for `why`
         self.demands: tuple[Demand, ...] = ()
-        #: what they count towards their team's bound (sharing/team_bounds.py)
+        #: what they count towards their team's bound (sharing/principal_limits.py)
         self.extra_demand_bytes = 0
+        #: shared by its owner's frameworks; None if the owner has the cluster's key, and so no limits
+        self.usage: PrincipalUsage | None = None
         self.job = record.job
         #: for a job: the address of its assigned scheduler, and why the previous scheduler ended
         self.scheduler, self.scheduler_problem = Address(""), ""
@@ -402,14 +447,13 @@ class FrameworkEntry:
         self.progress: Progress | None = None
         self.faults_since_us: dict[str, int] = {}
         self.first_report: tuple[int, int] = (0, 0)
-        #: until when `why` says that protected tasks keep its guarantee from preempting; each such plan renews it
-        self.meets_protection_until_us = 0
 
     def shrink(self) -> None:
         """Free all but the name and the owner. A host's streak of failures can outlive the leader's memory of it."""
         self.info = FrameworkInfo(self.info.name, principal=self.info.principal)
         self.suppressed, self.demands, self.progress = (), (), None
-        self.completed.clear()
+        while self.completed:
+            self.completed.pop().shrink()
         self.refusals.clear()
         self.declines.clear()
 
@@ -422,12 +466,10 @@ class FrameworkEntry:
         """Whether `sender` is the assigned scheduler of this job."""
         return sender == self.scheduler and may_act_for(self.info.principal, principal)
 
-    def declined(self, agent_id: AgentId, why: str) -> bool:
-        """Record the decline reason, or that none was given. Returns whether there are more reasons than before."""
-        before = len(self.declines)
+    def declined(self, agent_id: AgentId, why: str) -> None:
+        """Record the decline reason, or that none was given."""
         self.declines.pop(agent_id, None)
         if why:
             self.declines[agent_id] = why[:MAX_WHY]
             if len(self.declines) > MAX_DECLINES:
                 del self.declines[next(iter(self.declines))]
-        return len(self.declines) > before

@@ -75,11 +75,6 @@ def _sentences(row: Row, is_content: bool, quota: str) -> Iterator[str]:
             yield from _progress(row, is_content)
             if quota:
                 yield f"A quota holds it back: {quota}."
-            if row.get("protected"):
-                yield (
-                    "Its guarantee waits for protected tasks: its team has preempted them twice in a row, so they may "
-                    "run twice as long as before, and at least 10 s."
-                )
             if away := away_text(row):
                 yield away
         case "task":

@@ -7,14 +7,12 @@ gets a new epoch and with it a new address. Only that address may subscribe for 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from ....actors.actor import SECOND_US, Context, handles
 from ....actors.composition import on_event, timer
 from ....actors.master_parts.leader_term import LeaderTerm
 from ....actors.master_parts.tables.entries import FrameworkEntry
-from ....actors.sharing.principal_limits import frameworks_of_team
 from ....protocol.ids import Address, Principal, address, local, node_of
 from ....protocol.messages.jobs import (
     AssignJobs,
@@ -108,25 +106,6 @@ class SchedulerPools:
             self._fence(ctx, job, "")
             self.timers.reset(ctx, "pools", 0)
 
-    def room_error(self, owner: Principal, kind: JobKind, pending: Iterable[tuple[Principal, JobKind]]) -> str | None:
-        """Why the owner's team may not have a process for a new job, or None. `pending` are the owners and kinds of the
-        jobs that are being written. Admitted jobs always get a process, because a job without one is removed."""
-        access, most = self.cluster.access, self.cluster.settings.max_scheduler_processes_per_team
-        if not (team := access.timed_team(owner)):
-            return None
-        own = {(one.info.principal, one.job.kind) for one in frameworks_of_team(self.cluster, owner) if one.job}
-        own.update(key for key in pending if access.timed_team(key[0]) == team)
-        if (owner, kind) in own:
-            return None
-        owners = [principal for principal, _ in own | {key for key, pool in self.pools.items() if pool.jobs}]
-        if len(own) < most and not access.is_full_for(owner, len(owners), MAX_PROCESSES, owners):
-            return None
-        return (
-            f"Your team's jobs need {len(own)} scheduler processes, one for each key and kind. It may have {most} "
-            f"(max_scheduler_processes_per_team), and half of what other teams leave of {MAX_PROCESSES}; end a key's "
-            "jobs, or submit with a key that has such a job"
-        )
-
     @on_event("term_ended")
     def end(self, ctx: Context) -> None:
         """Stop all processes, because the term has ended."""
@@ -194,12 +173,6 @@ class SchedulerPools:
             self.frameworks.disconnect(ctx, job.framework)
 
     def _start(self, ctx: Context, pool: Pool) -> None:
-        access = self.cluster.access
-        if team := access.timed_team(pool.principal):
-            own = [one for one in self._by_token.values() if access.timed_team(one.principal) == team]
-            if len(own) >= self.cluster.settings.max_scheduler_processes_per_team:
-                for idle in (one for one in own if not one.jobs):
-                    self._stop(ctx, idle)
         if len(self._by_token) >= MAX_PROCESSES:
             for job in pool.jobs.values():
                 job.framework.scheduler_problem = f"the master runs {MAX_PROCESSES} scheduler processes, its limit"

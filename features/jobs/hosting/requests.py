@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import msgspec
 
 from ....actors.actor import Context, handles
@@ -12,7 +10,7 @@ from ....actors.master_parts.leader_term import LeaderTerm
 from ....actors.master_parts.proposals import Operation, Request
 from ....actors.master_parts.registry_client import request_of
 from ....protocol.ids import Address, Principal
-from ....protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobKind, JobPage, ReadJob, SubmitJob, WriteJob
+from ....protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
 from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.ownership import TRUSTED, id_token
@@ -71,16 +69,9 @@ class Jobs:
             return "unauthorized", problem
         if problem := self.frameworks.room_error(subject, request.principal, message.operation_id):
             return "full", problem
-        if problem := self.pools.room_error(request.principal, message.kind, self._pending_jobs()):
-            return "full", problem
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:
             return "full", f"Over {MAX_PENDING_BYTES} bytes of jobs of '{request.principal}' wait; submit again later"
         return None
-
-    def _pending_jobs(self) -> Iterator[tuple[Principal, JobKind]]:
-        for operation in self.registry.pending.all():
-            if isinstance(command := operation.command, CreateJob):
-                yield command.admit.info.principal, command.job.kind
 
     def _pending_bytes(self, principal: Principal) -> int:
         team = self.cluster.access.teammates(principal)

@@ -79,7 +79,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Like `stdout`, for standard error."""
     revocable: bool | Literal["cpus"] = False
     """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when they need them.
-    `"cpus"`: its mem is regular, as it must be among several teams."""
+    `"cpus"`: its mem is regular."""
     gang: bool = False
     """All instances start together or not at all. If one does not finish, the others are killed, and those that have
     not finished run again together."""

@@ -95,8 +95,8 @@ class _Input(msgspec.Struct):
 class NestedContainers:
     """Serves the calls. Every method that takes a request raises CallError if the request is refused at once."""
 
-    def __init__(self, sessions: ExecSessions, home_of: Callable[[str], str]) -> None:
-        self._home_of = home_of
+    def __init__(self, sessions: ExecSessions, team_of: Callable[[str], str]) -> None:
+        self._home_of = team_of
         self._sessions = sessions
         self._running: dict[str, _Session] = {}
         self._inputs: dict[int, _Input] = {}

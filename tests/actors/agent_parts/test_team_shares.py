@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
-from mesos_actor.actors.framework import command_task, executor_task
+from mesos_actor.actors.framework import command_task
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.features.mesos_api.agent.view import AgentView
 from mesos_actor.isolation.pipeline.preparation import queue_of
@@ -19,16 +19,12 @@ from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checks import StartCheck
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
-from mesos_actor.protocol.messages.values import FrameworkInfo, TaskLimits
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.validation.team_limits import among_teams_error
 from mesos_actor.testing import SimCluster
 from tests.actors.agent_parts.test_tenants import SERVICE
 from tests.features.jobs.job_cluster import submit
 from tests.features.mesos_api.agent.http_scene import Owner
 from tests.simulation.checks.test_starvation import among_teams
-from tests.simulation.workloads import worker
 
 SMALL = Resources.of(cpus=0.1, mem=32)
 
@@ -91,51 +87,6 @@ def test_a_teams_tasks_on_an_agent_cost_others_no_rows() -> None:
     launch(sim, "ann", "ads", 1)
     view = Mock(workload=sim.agents[0].actor.workload)
     assert len(AgentView.executors(view, Principal("ann"))) == view._row.call_count == 1
-
-
-@pytest.mark.parametrize(("count", "is_refused"), [(100, False), (101, True)])
-def test_a_teams_task_has_at_most_100_labels(count: int, is_refused: bool) -> None:
-    task = replace(command_task("t", ["true"], SMALL), labels={str(number): "" for number in range(count)})
-    problem = among_teams(1).leader.cluster.access.launch_error(
-        FrameworkInfo("f", principal=Principal("eve")), "lab", task
-    )
-
-    assert ("101 labels" in (problem or "")) == is_refused == bool(problem)
-
-
-@pytest.mark.parametrize("extra", [0, 1])
-def test_a_teams_discovery_has_at_most_200_ports_and_labels(extra: int) -> None:
-    label = (("key", "value"),)
-    discovery = Discovery(ports=(NamedPort(80, labels=label * 9),) * 10, labels=label * (100 + extra))
-    problem = among_teams_error(replace(command_task("t", ["true"], SMALL), discovery=discovery))
-
-    assert ("201 ports and labels" in (problem or "")) == bool(extra) == bool(problem)
-
-
-@pytest.mark.parametrize("field", [name for name in TaskLimits.__struct_fields__ if name.startswith("io_")])
-def test_a_teams_container_has_no_limit_on_a_rate_of_its_disk(field: str) -> None:
-    limits = replace(TaskLimits(), **{field: 2})
-    tasks = (
-        replace(command_task("t", ["true"], SMALL), limits=limits),
-        executor_task("t", replace(worker("e"), limits=limits), SMALL),
-    )
-
-    assert ["leave it out" in (among_teams_error(task) or "") for task in tasks] == [field != "io_weight"] * 2
-
-
-@pytest.mark.parametrize("argv", [["x"] * 40_000, ["x" * 100_000] * 12])
-def test_a_teams_large_command_needs_memory(argv: list[str]) -> None:
-    small, large = (among_teams_error(command_task("t", argv, Resources.of(cpus=1, mem=mem))) for mem in (32, 48))
-
-    assert ("MiB of 'mem'" in str(small), large) == (True, None)
-
-
-@pytest.mark.parametrize("is_revocable", [False, True])
-def test_a_team_pins_no_revocable_cpus(is_revocable: bool) -> None:
-    size = Resources.of(cpus=1, mem=32)
-    task = command_task("t", ["true"], size.as_revocable() if is_revocable else size)
-
-    assert ("revocable" in (among_teams_error(replace(task, limits=TaskLimits(pinned_cpus=1))) or "")) == is_revocable
 
 
 def test_more_keys_give_a_team_no_more_downloads_or_probes(send: Any) -> None:

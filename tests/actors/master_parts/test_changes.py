@@ -9,7 +9,7 @@ from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import OperationId, Term
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.discovery import Discovery
-from mesos_actor.protocol.messages.scheduler import Refused, Teardown
+from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.watching import Changes, Watch
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.master_world import World, task
@@ -197,41 +197,10 @@ def watch(world: World, position: int = 0, principal: str = "eve") -> list[Chang
     return world.take(where, Changes)
 
 
-@pytest.mark.parametrize(("principal", "asks"), [("eve", True), ("eve", False), ("cluster", False)])
-def test_a_watcher_keeps_only_so_many_bytes_of_ended_tasks(
-    monkeypatch: pytest.MonkeyPatch, principal: str, asks: bool
-) -> None:
-    monkeypatch.setattr(changes, "MAX_TEAM_ENDED_BYTES" if principal == "eve" else "MAX_ENDED_BYTES", 5_000)
+def test_a_client_that_never_moves_on_starts_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(changes, "MAX_NOTES", 1)
     world = among_teams()
+    (first,) = watch(world)
     world.agent()
-    framework = world.framework(roles=("lab",), principal="eve")
-    (first,) = watch(world, principal=principal)
-    large = Discovery(labels=(("key", "x" * 6_000),))
-    world.launch(framework, world.offers(), task(discovery=large))
-    watch(world, first.position, principal)
-    world.deliver("peer:f/framework", Teardown(framework, OperationId("t")), "eve")
 
-    if asks:
-        assert [one.restarted for one in watch(world, first.position)] == [True]
-    else:
-        world.advance(2_000)
-        assert not world.master.led.tables.changes.notes
-
-
-def test_a_team_gets_old_changes_in_the_turn_for_which_it_pays_and_cannot_go_back() -> None:
-    world = among_teams()
-    (first,), _ = watch(world), watch(world, principal="ann")
-    watch(world, first.position, "ann")
-    world.agent()  # the timer answers ann, and then pauses
-
-    (second,) = watch(world, first.position)
-    assert second.agents and not second.restarted
-    assert watch(world, second.position) == []
     assert [one.restarted for one in watch(world, first.position)] == [True]
-
-
-def test_the_keys_of_a_team_leave_places_for_other_teams_watchers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(changes, "MAX_CLIENT_WATCHERS", 2)
-    world = among_teams()
-
-    assert [len(watch(world, principal=name)) for name in ("eve", "mallory", "ann")] == [1, 0, 1]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from msgspec.structs import replace
 
@@ -53,36 +51,20 @@ def test_frameworks_share_a_turn() -> None:
     assert turns == [["big", "big", "small", "small"], ["big"] * 4, ["big"] * 4]
 
 
-def of_teams(**info: Any) -> tuple[World, Backlog, list[FrameworkEntry]]:
+def of_teams() -> tuple[World, Backlog, list[FrameworkEntry]]:
     """Frameworks of eve and mallory in one team, and of ann in another."""
     world, frameworks = worlds("eve", "mallory", "ann")
     for one in frameworks:
-        world.master.cluster.set_info(one, replace(one.info, principal=Principal(one.info.name), **info))
+        world.master.cluster.set_info(one, replace(one.info, principal=Principal(one.info.name)))
     rules = (AccessRule(one.info.name, roles=(Role(role),)) for one, role in zip(frameworks, "lla", strict=True))
     return world, Backlog(Access(AccessTable(tuple(rules), enforced=True))), frameworks
 
 
-def test_teams_share_a_turn_and_a_teams_keys_one_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_teams_keys_share_one_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reconcile, "MAX_QUESTIONS_BYTES", 1_000)
-    world, backlog, frameworks = of_teams()
-    for one in frameworks:
-        give(one, 10)
-        backlog.ask_all(one)
+    _, backlog, frameworks = of_teams()
 
-    assert [f.info.name for f, _ in backlog.answers(world.master.cluster, 4, 0)] == ["eve", "mallory", "ann", "ann"]
     assert [backlog.ask(one, [(TaskId("t" * 500), AgentId(""))]) for one in frameworks] == [True, False, True]
-
-
-@pytest.mark.parametrize(("capabilities", "counts"), [(None, [2_000, 0]), ((), [1_100, 500])], ids=["native", "HTTP"])
-def test_a_teams_answers_through_gateways_are_paced(capabilities: tuple[()] | None, counts: list[int]) -> None:
-    world, backlog, (eve, *_) = of_teams(capabilities=capabilities)
-    give(eve, 2_000)
-    backlog.ask_all(eve)
-
-    def answered(now_us: int) -> int:
-        return sum(len(backlog.answers(world.master.cluster, 100, now_us)) for _ in range(30))
-
-    assert [answered(1_000_000), answered(1_100_000)] == counts
 
 
 @pytest.mark.parametrize("answered", [True, False], ids=["answered", "disconnected"])

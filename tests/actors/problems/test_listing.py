@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.actor import Context, Send
-from mesos_actor.actors.problems import listing
 from mesos_actor.actors.problems.problem import command
 from mesos_actor.apps.cli.views.problems import problem_lines
 from mesos_actor.protocol.ids import Address, Node, OperationId, Role
@@ -18,7 +17,6 @@ from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, submit
-from tests.simulation.checks.test_starvation import among_teams
 
 WEB = {"name": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
 
@@ -169,13 +167,3 @@ def test_a_problem_quotes_only_the_start_of_long_constraints() -> None:
 
     (problem,) = rows(sim, "problems")
     assert "hostname==0xxx" in problem["text"] and len(problem["text"]) < 1_000
-
-
-def test_the_problems_of_one_team_do_not_hide_those_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(listing, "MAX_LEADING", 1)
-    sim = among_teams(1)
-    for name, role, owner in (("a", "lab", "eve"), ("b", "lab", "mallory"), ("c", "ads", "ann")):
-        submit(sim, "service", WEB | {"name": name, "role": role, "cpus": 99}, owner)
-    sim.run(8)
-
-    assert [title[0] for _, _, title in titles(sim)] == ["a", "c", "b"]

@@ -22,11 +22,11 @@ from tests.simulation.checks.test_starvation import among_teams
 
 def one_at_a_time(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:
     """The definition of `Planner._choose`. It leaves the site and the quotas as they were."""
-    mark, before = len(planner._charges), (site.free, site.reserved, site.taken)
+    mark, before = len(planner._charges), (site.free, site.reserved)
     chosen: list[Holding] = []
     for one in site.holdings:
         is_helpful = any(one.usable[place] for place in planner._lacking(site, shape))
-        if is_helpful and planner._may_end((one.client, isinstance(one.subject, str))) and not planner._is_spared(one):
+        if is_helpful and planner._may_end((one.client, isinstance(one.subject, str))):
             planner._free(site, [one], 1)
             chosen.append(one)
     needed = None if planner._lacking(site, shape) else chosen[-1:]
@@ -36,7 +36,7 @@ def one_at_a_time(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[
             planner._free(site, [one], 1)
             needed = [*(needed or ()), one]
     planner._take_back(mark)
-    site.free, site.reserved, site.taken = before
+    site.free, site.reserved = before
     return needed
 
 
@@ -51,7 +51,7 @@ def test_the_victims_are_those_of_one_at_a_time(seed: int, monkeypatch: pytest.M
         return found
 
     monkeypatch.setattr(Planner, "_choose", compared)
-    sim = among_teams(1, default_limit_permille=1_000)
+    sim = among_teams(1)
     submit(sim, 1, 999, "lab", by="eve", cpus=rng.choice([0.1, 1]))
     for role, owner in rng.sample([("lab", "eve"), ("web", "wendy")] * 2, 4):
         submit(sim, rng.randrange(5, 8), 999, role, by=owner, cpus=rng.choice([0.05, 0.1]))
@@ -65,7 +65,7 @@ def test_the_victims_are_those_of_one_at_a_time(seed: int, monkeypatch: pytest.M
 
 def many_victims() -> tuple[SimCluster, list[SimFramework]]:
     """A guaranteed task will need the resources of all 32 tasks of another team."""
-    sim = among_teams(1, default_limit_permille=1_000)
+    sim = among_teams(1)
     floods: list[SimFramework] = []
     for _ in range(2):
         floods.append(submit(sim, 16, 999, "lab", by="eve", cpus=0.125))

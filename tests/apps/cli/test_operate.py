@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -189,16 +190,16 @@ def test_restart_of_a_service_without_copies_says_how_to_start_them(
     assert ("service scale web N" in capsys.readouterr().err) == (instances == 0)
 
 
-@pytest.mark.parametrize(("roles", "warnings"), [("web pool/b", 1), ("web *", 0), ("ads pool", 0), ("ci ads", 0)])
-def test_access_warns_of_a_role_that_teams_share_and_that_counts_for_none(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], roles: str, warnings: int
+@pytest.mark.parametrize(("roles", "suggested"), [("web/a pool/b", ["web"]), ("pool *", [])])
+def test_access_set_suggests_a_quota_for_a_role_without_one(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], roles: str, suggested: list[str]
 ) -> None:
-    table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads", "pool/a", "*"]}]}
-    monkeypatch.setattr(Connection, "query", lambda *given: [table] if "access" in given else [])
+    rows = {"access": [{"enforced": True, "only_of": "", "rules": []}], "quotas": [{"role": "pool"}]}
+    monkeypatch.setattr(Connection, "query", lambda _self, what, *_: rows.get(what, []))
 
     access.set_rule("bob", roles=roles, dry_run=True)
 
-    assert capsys.readouterr().err.count("warning: several teams have the role") == warnings
+    assert re.findall(r"mesos-actor quota set (\S+)", capsys.readouterr().err) == suggested
 
 
 @pytest.mark.parametrize(("segment", "named"), [(None, "ann, bob"), ("open", "ann"), ("2", "ann")])

@@ -12,12 +12,10 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import command_task, executor_task
-from mesos_actor.actors.master_parts.membership import drains
 from mesos_actor.actors.master_parts.proposals import MAX_REQUESTS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
-from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import KillByOperator, Query
 from mesos_actor.protocol.messages.containers import STDIN, ReadFile, WriteFile
@@ -45,7 +43,6 @@ from tests.features.jobs.job_cluster import submission, submit
 from tests.features.mesos_api.agent.http_scene import Owner
 from tests.protocol.test_access import rule
 from tests.simulation.checks.test_starvation import among_teams, set_teams
-from tests.simulation.cluster.test_drains import drain
 from tests.simulation.cluster.test_teams import ID, ask, rows, task_of, teams
 from tests.simulation.workloads import worker
 
@@ -108,34 +105,8 @@ class Stubborn(Executor):
         """Keep the task."""
 
 
-class Deaf(Owner):
-    manual_acknowledge = True
-
-
 SLEEP = replace(command_task("t", ["sleep", "999"], SMALL), shutdown_delay_ms=600_000)
 KEPT = executor_task("t", replace(worker("w"), resources=SMALL, shutdown_grace_ms=YEAR_MS), SMALL)
-
-
-@pytest.mark.parametrize(
-    ("kind", "task", "max_grace_ms", "principal"),
-    [(Owner, KEPT, 2_000, "eve"), (Owner, SLEEP, -1, "eve"), (Deaf, SLEEP, 2_000, "eve"), (Owner, KEPT, 0, "cluster")],
-)
-def test_a_forced_drain_waits_for_a_team_only_for_its_grace_period(
-    monkeypatch: pytest.MonkeyPatch, kind: type[Owner], task: Task, max_grace_ms: int, principal: str
-) -> None:
-    monkeypatch.setattr(drains, "TEAM_GRACE_MS", 2_000)
-    sim = among_teams(1)
-    sim.add_executor("w", Stubborn)
-    owner = kind([task])
-    owner.roles = ("lab",)
-    sim.add_framework(lambda: owner, principal=principal)
-    sim.run(2)
-
-    drain(sim, force=True, mark_gone=True, max_grace_ms=max_grace_ms)
-    sim.run(6)
-    assert sim.agents[0].running()
-    sim.run(3)
-    assert bool(sim.leader.cluster.agents) == (principal == "cluster")
 
 
 def test_sessions_end_with_the_right_to_them() -> None:
@@ -348,24 +319,3 @@ def test_a_former_member_exchanges_no_messages_with_her_executor() -> None:
     talk(b"after")
 
     assert heard == owner.received == [b"before"]
-
-
-def test_a_forced_drain_gives_the_last_of_many_tasks_its_whole_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(drains, "MAX_KILLS_PER_PASS", 1)
-    monkeypatch.setattr(drains, "REPORT_MS", 1_000)
-    sim, asked_s, ended_s = among_teams(1), dict[str, float](), list[float]()
-
-    class Slow(Stubborn):
-        def on_kill(self, task_id: TaskId, grace_s: float) -> None:
-            asked_s.setdefault(task_id, sim.now_s)
-
-    sim.add_executor("w", Slow)
-    owner = Owner([replace(KEPT, task_id=TaskId(f"t{number}")) for number in range(6)])
-    owner.roles = ("lab",)
-    sim.spawn(owner, principal="eve")
-    sim.run(2)
-    sim.world.listen(ShutdownExecutor, lambda _host, _message: ended_s.append(sim.now_s))
-    drain(sim, force=True, max_grace_ms=3_000)
-    sim.run(10)
-
-    assert len(asked_s) == 6 and 3 <= ended_s[0] - max(asked_s.values()) < 5

@@ -40,7 +40,7 @@ from mesos_actor.protocol.messages.secrets import PutSecret, RemoveSecret, Secre
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.operations import ResourceOperation, create_volume, reserve, resize_volume
+from mesos_actor.protocol.resources.operations import ResourceOperation, create_volume, reserve
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
 from mesos_actor.simulation.cluster.rival import Rival
@@ -145,7 +145,7 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Access, "segment_of", lambda *_: 0, "tasks-run-as-granted: .* segment 0"),
         (Viewer, "sees", lambda *_: True, "teams-see-only-their-own"),
         (client_requests, "may_see", lambda *_: True, "teams-see-only-their-own"),
-        (Access, "team_of", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),
+        (Access, "team_in_role", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),
         (Access, "may_read", lambda *_: True, "sandboxes-are-private"),
         (FrameworkIndex, "put", lambda *_: None, "tables-agree: the index of frameworks"),
         (Access, "has", lambda *_: True, "orders-are-authorized|nobody-acts|teams-see|sandboxes-are|tasks-run-as"),
@@ -442,18 +442,6 @@ def test_a_team_gets_half_of_an_agents_tasks_a_disk_limit_and_no_port_of_others(
     assert {one.resources.disk_bytes() >> 20 for one in launches} == {1_024}
     assert {one.closed_ports[-1] for one in launches} == {(31_000, 31_009)}
     assert len({queue_of(one) for one in launches}) == 2
-
-
-def test_only_an_operator_shrinks_a_teams_volume() -> None:
-    sim = teams()
-    agent = next(iter(sim.leader.cluster.agents.values()))
-    reservation = reserve(Resources.of(disk=8), "web")
-    creation = create_volume(reservation.resources, "v", "data")
-    assert ask(sim, "cluster", ChangeResources(ID, agent.agent_id, (reservation, creation))).ok
-    order = ChangeResources(OperationId("less"), agent.agent_id, (resize_volume(creation.resources, 4),))
-
-    assert "needs the right 'roles'" in ask(sim, "wendy", order).text
-    assert ask(sim, "cluster", order).ok
 
 
 def test_no_refusal_names_another_teams_volume() -> None:

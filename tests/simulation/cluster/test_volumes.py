@@ -39,8 +39,6 @@ from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.workload import Reserve
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
-from tests.actors.allocator.test_quota_book import quota
-from tests.simulation.checks.test_sharing import set_quotas
 
 AGENT = Resources.parse("cpus:4;mem:1024;disk:1000")
 SMALL = Resources.of(cpus=1, mem=32)
@@ -391,74 +389,6 @@ def test_a_volume_is_offered_whole_or_not_at_all_under_a_limit() -> None:
     sim.run(1)
 
     assert scripted(sim, "db/a").framework.offer.resources.reserved() == Resources()
-
-
-def test_without_a_quota_one_of_two_teams_may_reserve_half() -> None:
-    sim, disk = start(), Resources.of(disk=300)
-    _with_two_teams(sim)
-    db = scripted(sim, "db", reserve(disk, "db"), reserve(disk, "db", operation_id="more"))
-
-    assert "may reserve disk:500, its part among 2 teams" in db.framework.results["more"].text
-    assert total(sim).scalar("disk", "db") == 300_000
-
-
-@pytest.mark.parametrize(
-    ("guarantee", "allowed", "more", "problem"),
-    [
-        ("", "disk:500", "cpus:0.1", "guaranteed cpus:0, and among several teams may reserve no more"),
-        ("", "disk:500", "disk:1", "only disk:500 of this host, its part among 2 teams"),
-        ("", "ports:[1-5]", "ports:[6-6]", "only ports:5 of this host"),
-        ("cpus:1", "cpus:1", "cpus:0.1", "'db' is guaranteed cpus:1"),
-        ("disk:700", "disk:700", "disk:1", "only disk:500 of this host"),
-        ("", "disk[mount=/ssd]:9000", "disk:501", "only disk:500 of this host"),
-    ],
-)
-def test_beyond_a_guarantee_a_team_reserves_only_its_part_of_a_hosts_disk_and_ports(
-    guarantee: str, allowed: str, more: str, problem: str
-) -> None:
-    sim = cluster(agents=1, resources="cpus:4;mem:1024;disk:1000;disk[mount=/ssd]:9000;ports:[1-10]")
-    sim.add_agent("ports:[1-10]")  # so that the part of the cluster is larger
-    _with_two_teams(sim)
-    set_quotas(sim, quota("db", guarantee, "cpus:4;mem:1024;disk:10000"))
-    first, second = reserve(Resources.parse(allowed), "db/a"), reserve(Resources.parse(more), "db/a")
-    db = scripted(sim, "db/a", first, replace(second, operation_id="more"))
-
-    assert problem in db.framework.results["more"].text
-    assert total(sim).reserved().without_details() == first.result.without_details()
-
-
-def _with_two_teams(sim: SimCluster) -> SimCluster:
-    roles = {"framework0": Role("db"), "bob": Role("ads")}
-    table = tuple(AccessRule(name, users=(":agent",), roles=(role,)) for name, role in roles.items())
-    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
-    sim.until(lambda: sim.leader.cluster.access.enforced)
-    return sim
-
-
-def test_a_guarantee_is_not_reserved_again_while_an_agent_has_not_reported() -> None:
-    sim, cpus = _with_two_teams(start(2)), Resources.of(cpus=1)
-    set_quotas(sim, quota("db", "cpus:1"))
-    order(sim, reserve(cpus, "db"))
-    sim.until(lambda: bool(sim.agents[0].actor.resources.total.reserved()))
-    sim.agents[0].crash()
-    sim.masters[0].crash()
-    sim.masters[0].start()
-    db = scripted(sim, "db", reserve(cpus, "db", operation_id="again"))
-    sim.until(lambda: "again" in db.framework.results)
-
-    assert "Not all agents have told the new leader" in db.framework.results["again"].text
-
-
-def test_among_teams_an_operation_ends_no_filter_of_another_team() -> None:
-    sim = _with_two_teams(start())
-    ads = sim.add_framework(lambda: Scripted("ads", refuse_s=5), principal="bob")
-    sim.until(lambda: ads.up and ads.framework.offer is not None)
-    sim.run(0.01)
-    declined = ads.framework.offer
-    order(sim, RESERVE)
-    sim.run(1)
-
-    assert total(sim).reserved() and ads.framework.offer is declined
 
 
 # -- services

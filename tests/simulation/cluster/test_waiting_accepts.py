@@ -29,12 +29,12 @@ class Prompt(Framework):
         self.accept(offers[0], [command_task(name, ["sleep", "999"], shape) for name in "abc"])
 
 
-@pytest.mark.parametrize(("wait_s", "timeout_s"), [(3, 30), (7, 30), (3, 2)])
+@pytest.mark.parametrize(("wait_s", "timeout_s"), [(7, 30), (3, 2)])
 def test_only_the_offer_timeout_ends_it(wait_s: int, timeout_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After 3 s its team goes last, and 7 s exceed `offer_patience_ms`."""
+    """7 s exceed `offer_patience_ms`."""
     monkeypatch.setattr(launches, "TASKS_PER_TURN", 1)
     monkeypatch.setattr(sessions, "PORTION_PAUSE_US", wait_s * 1_000_000)  # as behind many other portions
-    sim = among_teams(1, default_limit_permille=1_000, offer_timeout_ms=timeout_s * 1_000)
+    sim = among_teams(1, offer_timeout_ms=timeout_s * 1_000)
     mine = sim.add_framework(Prompt, principal="ann")
     sim.until(lambda: mine.framework.has_launched)
     submit(sim, 1, 999, "web", by="wendy")

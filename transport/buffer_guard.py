@@ -7,13 +7,18 @@ process has grown, the bytes that each connection has received are compared with
 
 from __future__ import annotations
 
+import asyncio
 import mmap
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from .descriptors import reserved
+from .handshakes import Handshakes
+from .zmq_links import SENDS_TOO_MUCH, Connection, TransportState
+from .zmq_sockets import received_bytes
 
 LOOK_S = 0.1
 """How often the size of the process is read, while it has untrusted connections."""
@@ -21,8 +26,6 @@ GROWTH_BYTES = 32 << 20
 """The growth of the process after which all untrusted connections are measured."""
 FREE_BYTES = 64 << 10
 """A connection that buffers no more than this is not counted. ZeroMQ's own buffers for it take about as much."""
-FRAMING_BYTES = 42
-"""The most that ZMTP and CURVE add to a frame (ZeroMQ's RFCs 23 and 26)."""
 
 
 class Buffered(NamedTuple):
@@ -64,3 +67,83 @@ class Growth:
         grown = size_bytes >= self._lowest_bytes + GROWTH_BYTES
         self._lowest_bytes = size_bytes if grown else min(self._lowest_bytes, size_bytes)
         return grown
+
+
+class BufferGuard:
+    """Closes untrusted connections that take too much memory, and silent ones that take too many descriptors.
+
+    `limit` is the number of descriptors for connections. `refuse` ends a connection with a notice. `relayed_bytes` are
+    the counters of a relay in front of the listener (see `received_bytes`).
+    """
+
+    def __init__(
+        self, state: TransportState, limit: int, refuse: Callable[[Connection, str], None], relayed_bytes: Sequence[int]
+    ) -> None:
+        self._state, self._refuse, self._relayed_bytes = state, refuse, relayed_bytes
+        self.handshakes = Handshakes(limit)
+        self._growth = Growth()
+        self._timer: asyncio.TimerHandle | None = None
+        self._making_room: asyncio.Handle | None = None
+        #: The numbers of the connections without a frame that were hung up, and whose end ZeroMQ has not yet reported.
+        self._closing: set[int] = set()
+
+    def on_accepted(self, descriptor: int) -> None:
+        """Watch a new connection."""
+        self._watch_buffers()
+        if self.handshakes.accepted(descriptor) and self._making_room is None:
+            self._making_room = self._state.loop.call_soon(self._make_room)
+
+    def close(self) -> None:
+        """Stop watching."""
+        for handle in filter(None, (self._timer, self._making_room)):
+            handle.cancel()
+
+    def _make_room(self) -> None:
+        """Free descriptors by closing connections that have sent no frame yet."""
+        self._making_room = None
+        assert self._state.listener is not None
+        surplus = self.handshakes.surplus()
+        for descriptor, number in surplus:
+            self._state.listener.hang_up(descriptor, partial(self.handshakes.is_still, descriptor, number), 0)
+        text = "few file descriptors are left: the oldest connections that have shown no key are closed"
+        self._state.count("silent_connections_closed", text=text, now=len(surplus), silent=len(self.handshakes))
+
+    def _watch_buffers(self) -> None:
+        if self._timer is None:
+            self._timer = self._state.loop.call_later(LOOK_S, self._look_at_buffers)
+
+    def _look_at_buffers(self) -> None:
+        self._timer = None
+        if not (self.handshakes or self._state.connections.client_count):
+            return
+        self._watch_buffers()
+        try:
+            if not self._growth.has_grown(resident_bytes()):
+                return
+        except OSError as error:
+            self._state.count("buffers_not_measured", error=str(error))
+            return
+        assert self._state.listener is not None
+        self._state.listener.monitor.drain()
+        numbers, known = self.handshakes.numbers(), self._state.connections.by_descriptor()
+        self._closing &= {*numbers.values()}
+        for one in to_close(self._buffered(), self._state.settings.max_buffered_bytes):
+            self._state.count("buffering_connections_closed", account=one.account, size_bytes=one.size_bytes)
+            if (connection := known.get(one.descriptor)) is None:
+                is_still = partial(self.handshakes.is_still, one.descriptor, numbers[one.descriptor])
+                self._closing |= {numbers[one.descriptor]}
+            else:
+                is_still = partial(self._state.connections.has, connection)
+                self._refuse(connection, SENDS_TOO_MUCH)
+            self._state.listener.hang_up(one.descriptor, is_still, 0)
+
+    def _buffered(self) -> Iterator[Buffered]:
+        for descriptor, number in self.handshakes.numbers().items():
+            if number not in self._closing:
+                yield Buffered("", descriptor, received_bytes(descriptor, self._relayed_bytes))
+        for descriptor, connection in self._state.connections.by_descriptor().items():
+            if connection.is_client:
+                arrived_bytes = received_bytes(descriptor, self._relayed_bytes)
+                # Framing is counted generously, which must not add up to a credit. 0: it could not be measured.
+                connection.read_bytes = min(connection.read_bytes, arrived_bytes or connection.read_bytes)
+                yield Buffered(connection.principal, descriptor, arrived_bytes - connection.read_bytes)

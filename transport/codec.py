@@ -4,8 +4,7 @@ A frame holds one turn's messages for one peer:
 
     [version, sender's node, epoch, sequence, notice, [[actor, sender's actor, cause, message], ...]]
 
-A frame without messages has one more item: true if it is a ping, which asks for any frame in reply. Versions that do
-not answer pings omit it.
+A frame without messages has one more item: true if it is a ping, which asks for any frame in reply.
 
 A message is a map with its class under `t`. Unknown fields, and extra items of a frame or envelope, are ignored. If one
 message is unreadable, its sender gets a refusal and the rest of the frame is delivered. An unreadable frame is dropped
@@ -45,8 +44,7 @@ SHORT_FRAME_BYTES = 1 << 16
 since a message takes about 20 bytes or more."""
 
 MAX_FRAME_MESSAGES = 32_768
-"""A frame with more messages ends its link. Versions before `FRAME_TARGET_MESSAGES` limited a batch only by size; their
-batches still stay below this count."""
+"""A frame with more messages ends its link."""
 
 MAX_MESSAGE_BYTES = 16 << 20
 """A longer message is refused where it is sent (gRPC's default is 4 MiB; Mesos has no bound)."""
@@ -110,29 +108,27 @@ class Unreadable(msgspec.Struct, frozen=True):
         return Refused(reason=self.reason, text=self.text, about=self.about)
 
 
-class Frame(msgspec.Struct, array_like=True, frozen=True):
-    """The messages from one turn of `node`. `notice`, if set, is the sender's reason for ending the link."""
-
+class _Header(msgspec.Struct, array_like=True, frozen=True):
     version: int
     node: Node
     epoch: int
     sequence: int
     notice: str
+
+
+class Frame(_Header, frozen=True):
+    """The messages from one turn of `node`. `notice`, if set, is the sender's reason for ending the link."""
+
     envelopes: list[Envelope]
-    ping: bool | None = None
+    ping: bool = False
 
 
-class Bulk(msgspec.Struct, array_like=True, frozen=True):
+class Bulk(_Header, frozen=True):
     """A frame whose messages are decoded lazily (`read_envelope`). Undecoded, they take a fifth of the memory and cause
     no work for the garbage collector."""
 
-    version: int
-    node: Node
-    epoch: int
-    sequence: int
-    notice: str
     envelopes: list[msgspec.Raw]
-    ping: bool | None = None
+    ping: bool = False
 
 
 class _RawEnvelope(msgspec.Struct, array_like=True, frozen=True):
@@ -142,14 +138,9 @@ class _RawEnvelope(msgspec.Struct, array_like=True, frozen=True):
     message: msgspec.Raw
 
 
-class _RawFrame(msgspec.Struct, array_like=True, frozen=True):
-    version: int
-    node: Node
-    epoch: int
-    sequence: int
-    notice: str
+class _RawFrame(_Header, frozen=True):
     envelopes: list[_RawEnvelope]
-    ping: bool | None = None
+    ping: bool = False
 
 
 class _Tag(msgspec.Struct):
@@ -305,7 +296,7 @@ def open_frame(data: bytes | memoryview, late: bool = False) -> tuple[Frame | Bu
     except BAD_DATA as error:
         raise PeerError(f"frame cannot be read: {_text(error)}") from error
     if bulk.version != PROTOCOL_VERSION:
-        raise PeerError(_wrong_version(bulk.version))
+        raise _wrong_version(bulk.version)
     return bulk, []
 
 
@@ -338,7 +329,7 @@ def read_frame(data: bytes | memoryview) -> tuple[Frame, list[Unreadable]]:
     except BAD_DATA:
         return _read_frame_by_message(data)
     if frame.version != PROTOCOL_VERSION:
-        raise PeerError(_wrong_version(frame.version))
+        raise _wrong_version(frame.version)
     return frame, []
 
 
@@ -348,10 +339,10 @@ def _read_frame_by_message(data: bytes | memoryview) -> tuple[Frame, list[Unread
     except BAD_DATA as error:
         # Another version's layout may not decode, but the version number is always at this position.
         if len(data) > 1 and data[0] >> 4 == 9 and data[1] < 128 and data[1] != PROTOCOL_VERSION:
-            raise PeerError(_wrong_version(data[1])) from error
+            raise _wrong_version(data[1]) from error
         raise PeerError(f"frame cannot be read: {_text(error)}") from error
     if raw.version != PROTOCOL_VERSION:
-        raise PeerError(_wrong_version(raw.version))
+        raise _wrong_version(raw.version)
     good: list[Envelope] = []
     bad: list[Unreadable] = []
     for item in raw.envelopes:
@@ -378,8 +369,8 @@ def _tag_of(data: bytes | msgspec.Raw) -> str:
         return ""
 
 
-def _wrong_version(version: int) -> str:
-    return f"frame of protocol version {version}, this process speaks {PROTOCOL_VERSION}"
+def _wrong_version(version: int) -> PeerError:
+    return PeerError(f"frame of protocol version {version}, this process speaks {PROTOCOL_VERSION}")
 
 
 def _text(error: Exception) -> str:
@@ -405,10 +396,7 @@ def decode_message(data: bytes) -> Message:
     try:
         return _message_decoder.decode(data)
     except BAD_DATA as error:
-        tag = _tag_of(data)
-        if tag and tag not in MESSAGES:
-            raise PeerError(f"no message '{tag[:MAX_TEXT_LENGTH]}' is known to this version") from error
-        raise PeerError(f"{tag or 'message'} cannot be read: {_text(error)}") from error
+        raise PeerError(_unreadable(_RawEnvelope("", "", "", msgspec.Raw(data)), error).text) from error
 
 
 def encode_record(record: Record) -> bytes:

@@ -34,6 +34,11 @@ class Handshakes:
         """Stop tracking a connection that has sent a frame or has closed."""
         self._silent.pop(descriptor, None)
 
+    def clear(self) -> None:
+        """Stop tracking all connections."""
+        self._silent.clear()
+        self._surplus = 0
+
     def numbers(self) -> dict[int, int]:
         """Descriptor -> the number of its connection, oldest first."""
         return dict(self._silent)

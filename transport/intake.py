@@ -50,7 +50,7 @@ def room_for(principal: Principal) -> int:
 class Parcel:
     """The undelivered part of a frame from `node`. A parcel created without envelopes is a link-loss event."""
 
-    __slots__ = ("_rest", "cost_bytes", "left", "news", "node", "principal")
+    __slots__ = ("_rest", "cost_bytes", "is_link_loss", "left", "node", "principal")
 
     def __init__(
         self, node: Node, principal: Principal, envelopes: Sequence[Envelope | msgspec.Raw] = (), size_bytes: int = 0
@@ -58,7 +58,7 @@ class Parcel:
         self.node = node
         self.principal = principal
         self.left = len(envelopes)
-        self.news = not envelopes
+        self.is_link_loss = not envelopes
         self.cost_bytes = size_bytes + MESSAGE_COST_BYTES * self.left
         self._rest: Iterator[Envelope | msgspec.Raw] = iter(envelopes)
 
@@ -69,21 +69,18 @@ class Parcel:
         return taken
 
 
-class Account:
+class Account(msgspec.Struct, eq=False):
     """One account's queues, one per node. These are also served round-robin, so a flooding client delays its user's
     other clients no more than any other client does."""
 
-    __slots__ = ("cost_bytes", "costs_bytes", "is_client", "messages", "name", "nodes")
-
-    def __init__(self, name: str, principal: Principal) -> None:
-        self.name = name
-        self.is_client = not is_trusted(principal)
-        #: Each node's queue, oldest parcel first. The first node is served next.
-        self.nodes: dict[Node, deque[Parcel]] = {}
-        #: The queued cost of each node.
-        self.costs_bytes: dict[Node, int] = {}
-        self.messages = 0
-        self.cost_bytes = 0
+    name: str
+    is_client: bool
+    nodes: dict[Node, deque[Parcel]] = {}
+    """Each node's queue, oldest parcel first. The first node is served next."""
+    costs_bytes: dict[Node, int] = {}
+    """The queued cost of each node."""
+    messages: int = 0
+    cost_bytes: int = 0
 
     def largest_sender(self) -> Node:
         """The node with the highest queued cost."""
@@ -119,7 +116,7 @@ class Intake:
         """Append `parcel` to its node's queue."""
         account = self._accounts.get(name)
         if account is None:
-            account = self._accounts[name] = Account(name, parcel.principal)
+            account = self._accounts[name] = Account(name, not is_trusted(parcel.principal))
             self.turns.append(account)
         account.nodes.setdefault(parcel.node, deque()).append(parcel)
         account.messages += parcel.left
@@ -166,11 +163,11 @@ class Intake:
         parcels = account.nodes.pop(node)
         for parcel in parcels:
             dropped += parcel.left
-            if not parcel.news:
+            if not parcel.is_link_loss:
                 self._deduct(account, parcel)
         account.messages -= dropped
-        if news := deque(parcel for parcel in parcels if parcel.news):
-            account.nodes[node] = news
+        if losses := deque(parcel for parcel in parcels if parcel.is_link_loss):
+            account.nodes[node] = losses
             return dropped
         del account.costs_bytes[node]
         if not account.nodes:

@@ -13,14 +13,7 @@ from msgspec.structs import replace
 from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
-from .security import (
-    AGENT_SUFFIX,
-    Keys,
-    MasterKey,
-    load_keys,
-    make_private_directory,
-    replace_file,
-)
+from .security import AGENT_SUFFIX, Keys, MasterKey, load_keys, make_private_directory, replace_file
 
 CLIENT_SUFFIXES = (".pub", ".http")
 """The files under `authorized/` that agents need. None of them holds a secret."""

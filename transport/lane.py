@@ -19,10 +19,9 @@ import zmq
 from zmq.utils import z85
 
 from ..protocol import environment
-from .buffer_guard import FRAMING_BYTES
 from .descriptors import reserved
 from .zap import ZAP_ADDRESS
-from .zmq_sockets import MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
+from .zmq_sockets import FRAMING_BYTES, MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
 
 PART_BYTES = 32 << 10
 """A longer frame is sent in parts of this size. A peer that begins a longer part is disconnected."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import enum
 
+from msgspec import Struct
+
 
 class FrameVerdict(enum.Enum):
     """What to do with a frame."""
@@ -20,13 +22,10 @@ class FrameVerdict(enum.Enum):
     """Duplicate, out of order, or from an ended epoch: drop."""
 
 
-class EpochMint:
+class EpochMint(Struct, eq=False):
     """Generates strictly increasing epoch numbers. They are based on the clock, so they also increase over restarts."""
 
-    __slots__ = ("_last",)
-
-    def __init__(self) -> None:
-        self._last = 0
+    _last: int = 0
 
     def next(self, now_us: int) -> int:
         """The number of the epoch that begins now."""
@@ -34,15 +33,12 @@ class EpochMint:
         return self._last
 
 
-class Outgoing:
+class Outgoing(Struct, eq=False):
     """The sending half of a link in one epoch."""
 
-    __slots__ = ("epoch", "sequence")
-
-    def __init__(self, epoch: int) -> None:
-        self.epoch = epoch
-        #: The number of the last frame stamped; the first of an epoch gets 1.
-        self.sequence = 0
+    epoch: int
+    sequence: int = 0
+    """The number of the last frame stamped; the first of an epoch gets 1."""
 
     def stamp(self) -> int:
         """The sequence number for the next frame."""
@@ -50,15 +46,12 @@ class Outgoing:
         return self.sequence
 
 
-class Incoming:
+class Incoming(Struct, eq=False):
     """The receiving half of a link. `epoch` is None until the first frame."""
 
-    __slots__ = ("epoch", "sequence")
-
-    def __init__(self) -> None:
-        self.epoch: int | None = None
-        #: The number of the last frame let through in this epoch.
-        self.sequence = 0
+    epoch: int | None = None
+    sequence: int = 0
+    """The number of the last frame let through in this epoch."""
 
     def judge(self, epoch: int, sequence: int) -> FrameVerdict:
         """Classify a frame by its epoch and sequence number, and record it unless it is LATE."""

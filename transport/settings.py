@@ -18,28 +18,19 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     heartbeat_timeout_ms: int = 6_000
     """A peer that does not answer for this long is lost. This detects failed networks and machines, and frozen masters
     and agents; a killed process is detected at once by its closed connection (Mesos: 75 s of missed pings)."""
-    handshake_timeout_ms: int = 10_000
-    """A connection that has not shown a valid key by then is closed."""
     connect_timeout_ms: int = 5_000
     """If a link is not up by then, its queued messages are dropped and its loss is reported."""
     reconnect_ms: int = 100
-    """First pause between attempts to connect, then doubled up to `reconnect_max_ms`."""
-    reconnect_max_ms: int = 1_000
+    """First pause between attempts to connect, then doubled up to a second."""
     linger_ms: int = 1_000
     """How long `close` waits for pending data to be sent."""
     idle_ms: int = 600_000
     """An outbound link that is unwatched and unused for this long is closed; both sides are notified."""
     sweep_ms: int = 1_000
     """How often the timeouts above are checked, while they apply to any link."""
-    retry_ms: int = 5
-    """The retry delay for a full socket that does not signal free space itself."""
     high_water_frames: int = 256
     """Frames that ZeroMQ buffers per peer and direction. Further frames wait in our queue, or cause TCP backpressure on
     the peer. At least 2: with 1, libzmq 4.3.5 never releases the first frame of an encrypted connection."""
-    high_water_listening: int = 64
-    """The same for sending on inbound connections, where the peer controls whether it reads."""
-    high_water_unread: int = 4
-    """The same for receiving on inbound connections. Low, because each frame may have 17 MiB."""
     max_queued_messages: int = 100_000
     """Outgoing messages queued per peer. Above it, the newest is dropped and counted."""
     max_queued_bytes: int = 64 << 20
@@ -59,7 +50,7 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Outgoing bytes queued for all blocked connections of one client key; twice as many for all executors together.
     Above it, the connections with the most unread data are closed."""
     max_unsent_bytes: int = 256 << 20
-    """The same for the frames that ZeroMQ has taken for them (unsent_frames.py)."""
+    """The same for the frames that ZeroMQ has taken for them."""
     max_dialled: int = 1_000
     """Outbound links. A further link is not opened: its messages are dropped and counted, and its loss is reported."""
     max_connections: int = 50_000

@@ -9,39 +9,72 @@ queued messages. The next use begins a new epoch on a new connection.
 * A link also ends if a listening peer does not answer a ping: see `_watch_silence`.
 * Each connection numbers its frames from 1. Any other first number means that ZeroMQ reconnected by itself to a process
 that missed the earlier frames. That connection is refused, which also ends the peer's epoch.
+
+This class opens, admits and ends links. Its `Sender` and `Receiver` move their frames.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
+import os
 import time
-from collections.abc import Callable
+import zlib
+from collections.abc import Callable, Mapping, Sequence
 
 import zmq
 
-from ..protocol.errors import ConfigError, SecurityError
-from ..protocol.ids import ContainerId, Node, Principal
+from ..protocol.errors import ConfigError, LocalError, SecurityError
+from ..protocol.ids import Address, ContainerId, Node, Principal, address
+from ..protocol.messages.base import Message
+from ..protocol.ownership import AGENT_PRINCIPAL
 from . import descriptors
-from .buffer_guard import Growth
-from .clock import Clock, SystemClock
-from .codec import Batch
-from .handshakes import Handshakes
-from .intake import Intake
-from .security import Keys
+from .buffer_guard import BufferGuard
+from .codec import Batch, Bulk, Frame
+from .intake import is_trusted, room_for
+from .key_ring import Handshake, KeyRing, agent_at
+from .link import EpochMint, Outgoing
+from .security import ANONYMOUS, CLUSTER, Keys
 from .settings import LISTENER_INTERVALS, TransportSettings
 from .transport import Deliver, LinkLost
-from .zap import Authenticator, Report
-from .zmq_links import Connection, Connections, empty_frame, is_dialable
-from .zmq_receiving import ReceivingHalf
-from .zmq_sending import REVOKED
-from .zmq_sockets import Listener, peer_address
+from .zap import Authenticator, Report, read_user_id
+from .zmq_links import (
+    DOES_NOT_READ,
+    FRAME_TOO_FULL,
+    FULL,
+    REVOKED,
+    SENDS_TOO_MUCH,
+    TOO_MANY,
+    Connection,
+    Link,
+    TransportState,
+    empty_frame,
+    is_dialable,
+    is_node,
+    monotonic_us,
+)
+from .zmq_receiving import NO_BUDGET, Receiver
+from .zmq_sending import Sender
+from .zmq_sockets import FRAMING_BYTES, Context, Dialled, Listener, peer_address
 
+_CLOSING_MAX_US = 1_000_000
+"""An ended connection is removed after this time, even if some of its frames are unread."""
+_CLOSING_CROWDED_US = 50_000
+"""The same under backlog: a replica must learn quickly that its leader is gone."""
+CLOSING_REASONS = (SENDS_TOO_MUCH, FRAME_TOO_FULL, FULL, TOO_MANY, DOES_NOT_READ, REVOKED)
+"""Reasons that also close the TCP connection, because a peer that ignores the notice would keep sending."""
+GOODBYE_S = 0.2
+"""The time allowed for sending the notice before the connection is closed."""
+_ORDINARY_ENDS = ("disconnected", "idle", "peer:idle")
+_ZERO_COPY_RECV = 10
+"""An option of zmq_ctx_set(3), for which pyzmq has no name."""
+_LOCAL = Principal("local")
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
 _REKEY_RETRY_S = 1.0
 _PROVE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
 
 
-class ZmqTransport(ReceivingHalf):
+class ZmqTransport:
     """The ZeroMQ transport of a process; see `transport.Transport` for its guarantees.
 
     `counters` counts frames, bytes and messages each way, and drops and refusals by reason (`dropped.full`, ...).
@@ -56,8 +89,8 @@ class ZmqTransport(ReceivingHalf):
         listen: str = "",
         advertise_host: str = "",
         behind: str = "",
+        relayed_bytes: Sequence[int] = (),
         settings: TransportSettings | None = None,
-        clock: Clock | None = None,
         report: Report | None = None,
     ) -> None:
         """Must be called inside the running loop.
@@ -65,27 +98,46 @@ class ZmqTransport(ReceivingHalf):
         `security` None switches encryption and authentication off: every peer is `anonymous`. `listen` is
         `tcp://host:port` (port 0: any free port), or empty to accept no connections. `advertise_host` is the host in
         our node name, required if `listen` covers every interface. `behind` is a unix socket (`ipc://...`) to listen on
-        instead, to which another process relays connections from `listen`. `report(event, fields)` receives events for
-        operators; by default they are warnings of the logger `mesos_actor.transport`.
+        instead, to which another process relays connections from `listen`, and counts their input in `relayed_bytes`.
+        `report(event, fields)` receives events for operators; by default they are warnings of `mesos_actor.transport`.
 
         Raises ConfigError if `listen` cannot be used, SecurityError if we lack the key to listen.
         """
-        super().__init__(
-            security, on_deliver, on_link_lost, settings or TransportSettings(), clock or SystemClock(), report
-        )
+        self.node = Node(f"peer:{os.urandom(8).hex()}")
         self.key_watchers: list[Callable[[Keys], None]] = []
         """Are called with the new keys when the key directory has changed, before any link ends because of that."""
-        self._unproven = []
-        limit = descriptors.limit() // (2 if behind else 1)  # the relay has our limit but needs two per connection
-        self._descriptor_limit = limit
-        self._handshakes, self._growth = Handshakes(limit), Growth()
-        self._max_connections = min(self._settings.max_connections, limit * 3 // 4)
-        self._max_client_connections = min(self._settings.max_client_connections, max(1, self._max_connections // 2))
-        self._intake = Intake()
-        self._turns = self._intake.turns
-        self._untold = {}
-        self._waiting = lambda: 0
+        self._settings = settings = settings or TransportSettings()
+        self._loop = asyncio.get_running_loop()
+        self._state = state = TransportState(settings, self._loop, report or _log_event, self._lose)
+        self.counters, self._links, self._connections = state.counters, state.links, state.connections
+        self._keys = security
+        self._ring: KeyRing | None = None
+        if security is not None:
+            self._ring = KeyRing(security, lambda error: state.count("keys_unusable", error=str(error)))
+        self._authenticator: Authenticator | None = None
+        self._deliver = on_deliver
+        self._mint = EpochMint()
+        #: Links with an outbound connection, by node.
+        self._dialled: dict[Node, Link] = {}
+        self._first_dialled = Node("")
+        self._dirty: list[Link] = []
+        #: Connections on which no frame was sent yet; see `_sweep`.
+        self._unproven: list[Connection] = []
         self._sweep_timer: asyncio.TimerHandle | None = None
+        #: Whether `_finish_closing` is scheduled.
+        self._finishing = False
+        self._closed = False
+        limit = descriptors.limit() // (2 if behind else 1)  # the relay has our limit but needs two per connection
+        self._max_connections = min(settings.max_connections, limit * 3 // 4)
+        self._max_client_connections = min(settings.max_client_connections, max(1, self._max_connections // 2))
+        self._sender = Sender(state, self._on_ended)
+        self._receiver = Receiver(state, self, self._sender, self._admit, on_deliver, on_link_lost)
+        self._guard = BufferGuard(state, limit, self._refuse, relayed_bytes)
+        self.regulate, self.let_in = self._receiver.regulate, self._receiver.let_in
+        self._context: Context = zmq.Context()
+        self._context.set(_ZERO_COPY_RECV, 0)  # else a frame of a few bytes can keep a whole receive buffer
+        # A DEALER, its monitor, and the monitor's other end.
+        self._context.set(zmq.MAX_SOCKETS, 3 * settings.max_dialled + 64)
         if listen:
             try:
                 self._listen(listen, advertise_host, behind)
@@ -109,12 +161,12 @@ class ZmqTransport(ReceivingHalf):
                 self._ring,
                 self._settings.max_executor_keys,
                 self.counters,
-                self._report_to,
+                self._state.report,
                 self._review_keys,
             )
         self._endpoint = behind or listen
-        self._listener = self._new_listener()
-        self.node = Node(f"tcp://{advertise_host or host}:{self._listener.port or port}")
+        self._state.listener = self._new_listener()
+        self.node = Node(f"tcp://{advertise_host or host}:{self._state.listener.port or port}")
 
     def _new_listener(self, inherited: int = -1) -> Listener:
         return Listener(
@@ -124,7 +176,7 @@ class ZmqTransport(ReceivingHalf):
             self._keys,
             self._settings,
             self._on_listener_event,
-            self._on_router_readable,
+            self._receiver.on_router_readable,
             inherited,
         )
 
@@ -137,63 +189,379 @@ class ZmqTransport(ReceivingHalf):
             self._keys = keys
             for watcher in self.key_watchers:
                 watcher(keys)
-        if self._listener is None or keys.listener_secret in (None, self._listener.secret):
+        if self._state.listener is None or keys.listener_secret in (None, self._state.listener.secret):
             return
         assert self._authenticator is not None
         try:
-            descriptor = self._listener.release()
+            descriptor = self._state.listener.release()
         except OSError as error:
-            self._count("new_key_not_used", error=str(error))
+            self._state.count("new_key_not_used", error=str(error))
             self._loop.call_later(_REKEY_RETRY_S, self._review_keys)
             return
-        ended, self._connections, self._unproven = self._connections.all(), Connections(), []
-        self._handshakes = Handshakes(self._descriptor_limit)
+        ended, self._unproven = self._connections.take_all(), []
+        self._guard.handshakes.clear()
         self._authenticator.revoke_unseeded()
-        self._listener = self._new_listener(descriptor)
+        self._state.listener = self._new_listener(descriptor)
         for connection in ended:
             self._forget(connection)
-        self._report_to("listening_with_new_key", {"connections_closed": len(ended)})
+        self._state.report("listening_with_new_key", {"connections_closed": len(ended)})
 
-    def watch(self, node: Node) -> None:
-        if self._closed or node in ("", self.node):
+    def _follow_keys(self) -> None:
+        """Reload the keys of a process that does not listen; the authenticator does it for the others. A peer with a
+        revoked key has no reason to fail a handshake or to close its connection."""
+        if self._authenticator is None and self._ring is not None and self._ring.refresh():
+            self._loop.call_soon(self._review_keys)
+
+    def _review_keys(self) -> None:
+        """End the connections, in both directions, whose keys are no longer valid."""
+        if self._closed:
             return
-        link = self._links.get(node) or self._open(node)
-        if link is None:  # it cannot be opened: that is a loss too
-            self._loop.call_soon(self._tell_unless_closed, node)
-        else:
-            link.watched = True
+        self._use_new_keys()
+        for connection in self._connections.all():
+            if connection.link is not None and not self._is_valid(connection):
+                self._refuse(connection, REVOKED)
+        for link in list(self._dialled.values()):
+            if link.dialled is not None and link.dialled.up and link.dialled.handshake is not None:
+                valid = (way.server_public for way in self._handshakes_for(link))
+                if link.dialled.handshake.server_public not in valid:
+                    self._lose(link, REVOKED)
+
+    def _is_valid(self, connection: Connection) -> bool:
+        return self._authenticator is None or self._authenticator.principal_of(connection.key) == connection.principal
 
     def close(self) -> None:
         if self._closed:
             return
         self.flush()
-        self._send_the_rest(time.monotonic() + self._settings.linger_ms / 1_000)
+        self._sender.close()
         self._closed = True
-        self._blocked.clear()
-        for handle in (self._retry, self._sweep_timer, self._flush_handle, self._intake_handle, self._buffer_timer):
-            if handle is not None:
-                handle.cancel()
+        self._receiver.close()
+        self._guard.close()
+        if self._sweep_timer is not None:
+            self._sweep_timer.cancel()
         if self._authenticator is not None:
             self._authenticator.close()
         for link in self._links.values():
             self.counters["dropped.closed"] += link.queued_messages
             if link.dialled is not None:
                 link.dialled.close(self._settings.linger_ms)
-        if self._listener is not None:
-            self._listener.close(self._settings.linger_ms)
+        if self._state.listener is not None:
+            self._state.listener.close(self._settings.linger_ms)
         self._context.term()  # blocks until all is sent or the linger expires, so no port stays bound
 
-    def _send_the_rest(self, deadline_s: float) -> None:
-        """Retry sending the queued messages of connected links until the deadline."""
-        while self._blocked and time.monotonic() < deadline_s:
-            time.sleep(self._settings.retry_ms / 1_000)
-            self._retry_blocked()
-
-    def _tell_unless_closed(self, node: Node) -> None:
+    def _report_unless_closed(self, node: Node) -> None:
         if not self._closed:
-            self._tell_of_loss(node, node)
+            self._receiver.report_link_lost(node, node)
+
+    def _deliver_local(self, actor: str, sender: Address, cause: str, message: Message) -> None:
+        if not self._closed:
+            self._deliver(actor, sender, _LOCAL, cause, message)
+
+    # -- links ---------------------------------------------------------------------------------------------------------
+
+    def send(self, to: Address, sender: str, cause: str, message: Message) -> None:
+        if self._closed:
+            self._state.count("dropped.closed", to=to)
+            return
+        node, _, actor = to.rpartition("/")
+        link = self._links.get(Node(node)) or self._open(Node(node))
+        if link is None:
+            if node in ("", self.node):
+                self._loop.call_soon(self._deliver_local, actor, address(self.node, sender), cause, message)
+            return
+        if link.may_be_agent and actor != "agent":
+            # The agents' key is on every agent's host, so whoever proves it must not get what is meant for a master.
+            if link.dialled is not None and link.dialled.principal.startswith(AGENT_PRINCIPAL):
+                self._state.count("dropped.not-a-master", node=node)
+                return
+            link.may_be_agent = False
+        try:
+            if not link.add(self._settings, actor, sender, cause, message):
+                self._state.count("dropped.full", node=node)
+                return
+        except LocalError as error:
+            self._state.count("dropped.unsendable", node=node, error=str(error))
+            return
+        if not link.dirty:
+            link.dirty = True
+            self._dirty.append(link)
+
+    def flush(self) -> None:
+        dirty, self._dirty = self._dirty, []
+        for link in dirty:
+            link.dirty = False
+            self._sender.transmit(link)
+        self._sender.after_sending()
+
+    def watch(self, node: Node) -> None:
+        if self._closed or node in ("", self.node):
+            return
+        link = self._links.get(node) or self._open(node)
+        if link is None:  # it cannot be opened: that is a loss too
+            self._loop.call_soon(self._report_unless_closed, node)
+        else:
+            link.watched = True
+
+    def _open(self, node: Node) -> Link | None:
+        """Dial a new link to `node`. If that is impossible, count the drop and return None."""
+        if node in ("", self.node):
+            return None
+        if not is_dialable(node):
+            self._state.count("dropped.unreachable" if is_node(node) else "dropped.bad-address", node=node)
+            return None
+        if len(self._dialled) >= self._settings.max_dialled:
+            self._state.count("dropped.max-dialled", node=node)
+            return None
+        self._follow_keys()
+        now_us = monotonic_us()
+        link = Link(node, self._name_for(node), node, now_us, now_us)
+        link.may_be_agent = self._ring is not None
+        if not self._dial(link, next(iter(self._handshakes_for(link)), None)):
+            return None
+        self._links[node] = self._dialled[node] = link
+        self._sweep_later()
+        return link
+
+    def _name_for(self, node: Node) -> Node:
+        """Our node name towards the dialled `node`. A listening process has one name. Others use one name per dialled
+        node, because two nodes may be the same process (a forwarded port, a host alias), which would
+        treat the second connection as a replacement of the first."""
+        if is_dialable(self.node):
+            return self.node
+        self._first_dialled = self._first_dialled or node
+        return self.node if node == self._first_dialled else Node(f"{self.node}{zlib.crc32(node.encode()):08x}")
+
+    def _lose(self, link: Link, reason: str, linger_ms: int = 0) -> None:
+        """End the epoch: notify both sides and drop queued messages. The next use begins a new epoch."""
+        if self._closed or self._links.get(link.node) is not link:
+            return
+        del self._links[link.node]
+        self._hang_up(link, linger_ms)
+        if link.route is not None:
+            self._refuse(link.route, reason)
+        self._sender.forget(link)
+        self.counters["dropped.link-lost"] += link.queued_messages
+        link.batches.clear()
+        link.ready_frame = link.path = None
+        self.counters["links_lost"] += 1
+        if reason not in _ORDINARY_ENDS:
+            self._state.count("link_ended", node=link.node, reason=reason)
+        self._receiver.report_link_lost(link.node, link.account)
+
+    def _hang_up(self, link: Link, linger_ms: int) -> None:
+        if link.dialled is not None:
+            self._dialled.pop(link.node, None)
+            link.dialled.close(linger_ms)
+            link.dialled = None
+
+    def _refuse(self, connection: Connection, reason: str) -> None:
+        """Stop using `connection` and send the reason to the peer."""
+        link, connection.link = connection.link, None
+        assert self._state.listener is not None
+        try:
+            self._sender.send_frame(connection, empty_frame(self.node, connection.outgoing, reason))
+        except zmq.ZMQError:  # gone, or full (the peer will notice the silence); its frames are dropped either way
+            self.counters["goodbyes_unsent"] += 1
+        if reason in CLOSING_REASONS:
+
+            def stands() -> bool:
+                # A connection above the limit is not registered, but its first frame has just arrived.
+                return reason in (FULL, TOO_MANY) or self._connections.has(connection)
+
+            self._state.listener.hang_up(connection.descriptor, stands, GOODBYE_S)
+        if link is not None and link.route is connection:
+            link.route = None
+            self._lose(link, reason)
+
+    # -- outbound connections ------------------------------------------------------------------------------------------
+
+    def _handshakes_for(self, link: Link) -> list[Handshake]:
+        """The ways to dial the link's node. A master dials only those agents whose keys it admits."""
+        if self._ring is None:
+            return []
+        may_be_agent = link.may_be_agent and self._ring.keys.agents_public is not None
+        if may_be_agent and self._authenticator is not None:
+            may_be_agent = self._authenticator.is_admitted(agent_at(link.node))
+        return self._ring.handshakes(link.node, may_be_agent)
+
+    def _dial(self, link: Link, handshake: Handshake | None) -> bool:
+        """Give the link a new outbound connection. If that is impossible, count the drop and return False."""
+        try:
+            link.dialled = Dialled(
+                self._context,
+                self._loop,
+                link.node,
+                handshake,
+                self._settings,
+                self._mint.next(time.time_ns() // 1_000),
+                self._on_dialled_event,
+                self._receiver.on_dialled_readable,
+            )
+        except zmq.ZMQError as error:
+            self._state.count("dropped.cannot-connect", node=link.node, error=str(error))
+            return False
+        return True
+
+    def _try_next_key(self, link: Link, dialled: Dialled) -> None:
+        """After a failed handshake, dial with the next key. The last is retried once, after ZeroMQ's pause."""
+        if self._ring is not None and self._ring.refresh():
+            self._loop.call_soon(self._review_keys)
+        ways = self._handshakes_for(link)
+        following = next((place + 1 for place, way in enumerate(ways) if way == dialled.handshake), 0)
+        dialled.failures += 1
+        if following == len(ways) and (dialled.failures == 1 or len(ways) <= 1):
+            self._state.count("handshakes_failed", node=link.node)
+        elif not dialled.up:
+            dialled.close(0)
+            if not self._dial(link, ways[following % len(ways)]):
+                self._lose(link, "cannot-connect")
+
+    def _on_dialled_event(self, dialled: Dialled, event: int) -> None:
+        link = self._links.get(dialled.node)
+        if link is None or link.dialled is not dialled:
+            return
+        if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+            dialled.up = True
+            if self._ring and dialled.handshake and self._ring.note_listener(dialled.handshake.server_public):
+                self._loop.call_soon(self._review_keys)
+            if link.path is None:
+                link.path = dialled
+                if not link.batches:
+                    link.batches.append(Batch())  # an empty frame tells the other side who we are
+                self._sender.transmit(link)
+        elif event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
+            self._state.count("refused.by-peer", node=dialled.node, text="our key is not known there")
+            if self._ring is not None and self._ring.refresh():
+                self._loop.call_soon(self._review_keys)
+            self._lose(link, "not-admitted")  # ZeroMQ would not try again by itself
+        elif event != zmq.EVENT_DISCONNECTED:
+            self._try_next_key(link, dialled)
+        elif dialled.up:
+            self._loop.call_soon(self._on_dialled_ended, dialled)
+
+    def _on_dialled_ended(self, dialled: Dialled) -> None:
+        self._receiver.drain_dialled(dialled, NO_BUDGET)  # read the remaining frames: at most ZeroMQ's high-water mark
+        link = self._links.get(dialled.node)
+        if link is not None and link.dialled is dialled:
+            self._lose(link, "disconnected")
+
+    # -- inbound connections -------------------------------------------------------------------------------------------
+
+    def _on_listener_event(self, event: int, descriptor: int) -> None:
+        if event == zmq.EVENT_ACCEPTED:
+            self._guard.on_accepted(descriptor)
+        elif event == zmq.EVENT_DISCONNECTED:
+            self._guard.handshakes.over(descriptor)
+            connection = self._connections.disconnected(descriptor)
+            if connection is not None:
+                self._on_ended(connection)
+        elif event != zmq.EVENT_HANDSHAKE_SUCCEEDED:
+            self._state.count("handshakes_refused")
+
+    def _on_ended(self, connection: Connection) -> None:
+        self._connections.closing(connection, monotonic_us())
+        self._finish_closing_soon()
+
+    def _finish_closing_soon(self) -> None:
+        if not self._finishing:
+            self._finishing = True
+            self._loop.call_soon(self._finish_closing)
+
+    def _finish_closing(self) -> None:
+        self._finishing = False
+        if self._closed:
+            return
+        # In a flood the socket is never empty. By this timeout, each connection has been read many times.
+        patience_us = _CLOSING_CROWDED_US if self._receiver.unread or self.crowded else _CLOSING_MAX_US
+        late = monotonic_us() - self._connections.closing_since_us > patience_us
+        if not self._receiver.drain_router(self._settings.turn_messages) and not late:
+            self._finish_closing_soon()
+            return
+        for connection in self._connections.take_closed():
+            self._forget(connection)
+
+    def _forget(self, connection: Connection) -> None:
+        """End the link of a connection that is closed."""
+        link, connection.link = connection.link, None
+        if link is not None and link.route is connection:
+            link.route = None
+            self._lose(link, "disconnected")
+
+    def _admit(self, routing_id: bytes, part: zmq.Frame, frame: Frame | Bulk) -> Connection | None:
+        """Register a connection at its first frame, and attach it to its link or refuse it."""
+        assert self._state.listener is not None
+        if len(routing_id) != 5 or routing_id[0] or not is_node(frame.node):
+            self._state.count("dropped.bad-node", node=frame.node[:100])
+            return None
+        # First handle disconnect events of earlier connections with the same descriptor.
+        self._state.listener.monitor.drain()
+        principal, key = (ANONYMOUS, b"") if self._keys is None else read_user_id(str(part.get("User-Id")))
+        descriptor = part.get(zmq.SRCFD)
+        assert isinstance(descriptor, int)
+        epoch = self._mint.next(time.time_ns() // 1_000)
+        is_client, room = not is_trusted(principal), room_for(principal)
+        connection = Connection(routing_id, descriptor, principal, key, frame.node, is_client, room, Outgoing(epoch))
+        connection.born_us, connection.read_bytes = monotonic_us(), len(part) + FRAMING_BYTES
+        if not self._is_valid(connection):
+            objection = REVOKED  # between its handshake and its first frame
+        elif len(self._connections) >= self._max_connections:
+            objection = FULL
+        elif connection.is_client and self._connections.count(principal) >= self._max_client_connections:
+            objection = TOO_MANY
+        else:
+            self._guard.handshakes.over(descriptor)
+            self._connections.add(connection)
+            objection = self._claim(connection) if frame.sequence == 1 else "not-first"
+        if objection:
+            self._state.count(f"refused.{objection}", node=frame.node, principal=principal)
+            self._refuse(connection, objection)
+        else:
+            self._unproven.append(connection)
+            self._sweep_later()
+        return connection
+
+    def _claim(self, connection: Connection) -> str:
+        """Attach `connection` to its node's link. Returns the reason for refusal, or empty on success."""
+        node = connection.node
+        if node == self.node:
+            return "my-name"
+        if self._keys is not None and is_dialable(node) and connection.principal not in (CLUSTER, agent_at(node)):
+            return "not-cluster"  # only masters and agents listen, and an agent's own key is for one host
+        link = self._links.get(node)
+        if link is not None and link.dialled is not None and link.dialled.up:
+            link.dialled.monitor.drain()  # the peer may be connecting because our outbound connection closed
+            link = self._links.get(node)
+        if link is not None and link.route is not None:
+            if link.route.principal != connection.principal:
+                return "claimed"
+            if connection.older_than(link.route):
+                return "late"
+            self._lose(link, "replaced")  # the peer was started again, or opened a new epoch
+            link = self._links.get(node)  # the link-loss callback may have dialled the node again
+        if link is None:
+            account = node if is_trusted(connection.principal) else connection.principal
+            if self._receiver.unreported.get(node, account) != account:
+                return "claimed"  # our actors have not yet seen the previous owner's link end
+            link = self._links[node] = Link(node, self.node, account, connection.born_us, connection.born_us)
+        if link.path is None:
+            self._hang_up(link, 0)  # our outbound connection is not up yet; send on the inbound one
+            link.path = connection
+        link.route = connection
+        connection.link = link
+        self._sender.transmit(link)
+        return ""
 
     # -- extensions to Transport ---------------------------------------------------------------------------------------
+
+    @property
+    def waiting_messages(self) -> int:
+        """The number of received messages that wait for delivery."""
+        return self._receiver.intake.messages
+
+    @property
+    def crowded(self) -> bool:
+        """See transport.Regulated."""
+        return bool(self._receiver.intake.turns)
 
     def queued_messages(self, node: Node) -> int:
         """How many messages wait here for `node`."""
@@ -246,7 +614,7 @@ class ZmqTransport(ReceivingHalf):
     def _sweep(self) -> None:
         self._sweep_timer = None
         self._follow_keys()
-        now_us = self._clock.monotonic_us()
+        now_us = monotonic_us()
         for link in list(self._dialled.values()):
             if link.path is None and now_us - link.opened_us > self._settings.connect_timeout_ms * 1_000:
                 self._lose(link, "connect-timeout")
@@ -260,7 +628,7 @@ class ZmqTransport(ReceivingHalf):
                 self._unproven.append(connection)
             else:
                 self._prove(connection)
-        self._look_after_sending()
+        self._sender.after_sending()
         if self._links or self._unproven:
             self._sweep_later()
 
@@ -268,15 +636,15 @@ class ZmqTransport(ReceivingHalf):
         """Ping silent peers that listen, and end the links of those that do not answer. Other peers may run a user's
         code on their loop, so only TCP watches them."""
         settings = self._settings
-        ping_ms = settings.heartbeat_interval_ms * (LISTENER_INTERVALS if self._listener else 1)
-        for link in [link for link in self._links.values() if link.answers_pings and link.node.startswith("tcp://")]:
+        ping_ms = settings.heartbeat_interval_ms * (LISTENER_INTERVALS if self._state.listener else 1)
+        for link in [link for link in self._links.values() if link.node.startswith("tcp://")]:
             before_ms, link.silent_ms = link.silent_ms, link.silent_ms + settings.sweep_ms
-            if link.path is None or self._unread or (link.dialled is not None and link.dialled.unread):
+            if link.path is None or self._receiver.unread or (link.dialled is not None and link.dialled.unread):
                 link.silent_ms = 0  # not connected yet, or its frames may be waiting for us
             elif before_ms < ping_ms <= link.silent_ms:
                 if not (link.batches and link.batches[-1].ping):
                     link.batches.append(Batch(ping=True))
-                self._transmit(link)
+                self._sender.transmit(link)
             elif link.silent_ms >= ping_ms + settings.heartbeat_timeout_ms:
                 self._lose(link, "silent")
 
@@ -286,8 +654,14 @@ class ZmqTransport(ReceivingHalf):
         if link is None or link.ready_frame is not None:  # retrying a blocked frame detects it too
             return
         try:
-            self._send_to(connection, empty_frame(self.node, connection.outgoing))
+            self._sender.send_frame(connection, empty_frame(self.node, connection.outgoing))
         except zmq.Again:  # full, so frames were already sent on it
             return
         except zmq.ZMQError:
             self._on_ended(connection)
+
+
+def _log_event(event: str, fields: Mapping[str, object]) -> None:
+    logging.getLogger("mesos_actor.transport").warning(
+        "%s %s", event, " ".join(f"{name}={value}" for name, value in fields.items())
+    )

@@ -1,20 +1,33 @@
-"""Per-peer state of the transport: inbound connections, links and their send queues."""
+"""The state of the transport: inbound connections, links and their send queues."""
 
 from __future__ import annotations
 
+import asyncio
 import re
+import time
 from collections import Counter, deque
+from collections.abc import Callable
+
+from msgspec import Struct, field
 
 from ..protocol.ids import Node, Principal
 from ..protocol.messages.base import Message
 from .codec import Batch
-from .intake import is_trusted, room_for
 from .link import Incoming, Outgoing
 from .settings import TransportSettings
-from .zmq_sockets import Dialled
+from .zap import Report
+from .zmq_sockets import Dialled, Listener
 
+SENDS_TOO_MUCH, FRAME_TOO_FULL, FULL = "sends-more-than-is-taken", "too-many-messages-in-a-frame", "full"
+TOO_MANY, DOES_NOT_READ, REVOKED = "too-many-connections", "does-not-read", "revoked"
+"""Reasons for ending a link, which the peer is told."""
 _TCP = re.compile(r"tcp://(?:\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):([0-9]{1,5})")
 _PEER = re.compile(r"peer:[0-9a-f]{1,64}")
+
+
+def monotonic_us() -> int:
+    """Return a time for durations: its zero means nothing."""
+    return time.monotonic_ns() // 1_000
 
 
 def is_dialable(node: str) -> bool:
@@ -33,43 +46,25 @@ def empty_frame(node: Node, outgoing: Outgoing, notice: str = "") -> bytes:
     return Batch().frame(node, outgoing.epoch, outgoing.stamp(), notice)
 
 
-class Connection:
+class Connection(Struct, eq=False):
     """An inbound connection. Its node and principal never change."""
 
-    __slots__ = (
-        "born_us",
-        "descriptor",
-        "incoming",
-        "is_client",
-        "key",
-        "link",
-        "node",
-        "outgoing",
-        "principal",
-        "read_bytes",
-        "room",
-        "routing_id",
-    )
-
-    def __init__(
-        self, routing_id: bytes, descriptor: int, principal: Principal, node: Node, epoch: int, now_us: int
-    ) -> None:
-        self.routing_id = routing_id
-        self.descriptor = descriptor
-        self.principal = principal
-        #: The peer's public key; empty without security.
-        self.key = b""
-        #: Its frames bypass the intake up to this inbox length.
-        self.room = room_for(principal)
-        self.is_client = not is_trusted(principal)
-        self.node = node
-        self.born_us = now_us
-        #: The frames that were read from ZeroMQ, with their framing.
-        self.read_bytes = 0
-        self.incoming = Incoming()
-        self.outgoing = Outgoing(epoch)
-        #: None if the connection was refused, replaced or lost; further frames are dropped.
-        self.link: Link | None = None
+    routing_id: bytes
+    descriptor: int
+    principal: Principal
+    key: bytes
+    """The peer's public key; empty without security."""
+    node: Node
+    is_client: bool
+    room: int
+    """Its frames bypass the intake up to this inbox length."""
+    outgoing: Outgoing
+    incoming: Incoming = field(default_factory=Incoming)
+    born_us: int = 0
+    read_bytes: int = 0
+    """The frames that were read from ZeroMQ, with their framing."""
+    link: Link | None = None
+    """None if the connection was refused, replaced or lost; further frames are dropped."""
 
     def older_than(self, other: Connection) -> bool:
         """Whether it was made before `other`: ZeroMQ numbers them, modulo 2^32."""
@@ -133,6 +128,11 @@ class Connections:
             self.closing_since_us = now_us
         self._closing.append(connection)
 
+    def take_all(self) -> list[Connection]:
+        """Remove and return all connections."""
+        self._closing = self.all()
+        return self.take_closed()
+
     def take_closed(self) -> list[Connection]:
         """Remove and return the connections that have ended."""
         closed, self._closing = self._closing, []
@@ -147,63 +147,39 @@ class Connections:
         return closed
 
 
-class Link:
+class Link(Struct, eq=False):
     """One epoch with one peer, from its first use until one of its connections breaks.
 
     Frames are sent on `path`, the first connection that was established, inbound or outbound. Frames received on either
     connection are delivered.
     """
 
-    __slots__ = (
-        "account",
-        "answers_pings",
-        "batches",
-        "dialled",
-        "dirty",
-        "may_be_agent",
-        "name",
-        "node",
-        "opened_us",
-        "path",
-        "queued_bytes",
-        "queued_messages",
-        "ready_frame",
-        "route",
-        "silent_ms",
-        "untracked_bytes",
-        "used_us",
-        "watched",
-    )
-
-    def __init__(self, node: Node, now_us: int) -> None:
-        self.node = node
-        #: Our node name on this link; empty: the transport's `node`.
-        self.name = Node("")
-        #: The account charged for incoming messages: see intake.py.
-        self.account: str = node
-        self.opened_us = now_us
-        self.used_us = now_us
-        #: Time since the last frame came, counted in sweeps, so that a pause of this process does not count.
-        self.silent_ms = 0
-        #: False once the peer is known to be of a version without pings.
-        self.answers_pings = True
-        self.watched = False
-        #: Whether the peer may be dialled with the agents' key. If it is, it gets only messages for an agent.
-        self.may_be_agent = False
-        self.dialled: Dialled | None = None
-        self.route: Connection | None = None
-        #: None until a connection is established; messages stay queued until then.
-        self.path: Dialled | Connection | None = None
-        #: Whether the next flush must process this link.
-        self.dirty = False
-        #: Unsent batches, oldest first.
-        self.batches: deque[Batch] = deque()
-        #: The first batch as a numbered frame, waiting for room in the socket.
-        self.ready_frame: bytes | None = None
-        self.queued_messages = 0
-        self.queued_bytes = 0
-        #: The frames that were sent to a client after the last tracked one (unsent_frames.py).
-        self.untracked_bytes = 0
+    node: Node
+    name: Node
+    """Our node name on this link."""
+    account: str
+    """The account charged for incoming messages: see intake.py."""
+    opened_us: int
+    used_us: int
+    silent_ms: int = 0
+    """Time since the last frame came, counted in sweeps, so that a pause of this process does not count."""
+    watched: bool = False
+    may_be_agent: bool = False
+    """Whether the peer may be dialled with the agents' key. If it is, it gets only messages for an agent."""
+    dialled: Dialled | None = None
+    route: Connection | None = None
+    path: Dialled | Connection | None = None
+    """None until a connection is established; messages stay queued until then."""
+    dirty: bool = False
+    """Whether the next flush must process this link."""
+    batches: deque[Batch] = field(default_factory=deque)
+    """Unsent batches, oldest first."""
+    ready_frame: bytes | None = None
+    """The first batch as a numbered frame, waiting for room in the socket."""
+    queued_messages: int = 0
+    queued_bytes: int = 0
+    untracked_bytes: int = 0
+    """The frames that were sent to a client after the last tracked one."""
 
     def add(self, settings: TransportSettings, to: str, sender: str, cause: str, message: Message) -> bool:
         """Queue a message; False if the queue is full. Raises LocalError if the message can never be sent."""
@@ -221,11 +197,11 @@ class Link:
         self.queued_messages += 1
         return True
 
-    def next_frame(self, node: Node) -> bytes | None:
-        """The next frame to send as `node`. Returns the same frame until `frame_left` is called."""
+    def next_frame(self) -> bytes | None:
+        """The next frame to send. Returns the same frame until `frame_left` is called."""
         if self.ready_frame is None and self.batches and self.path is not None:
             outgoing = self.path.outgoing
-            self.ready_frame = self.batches[0].frame(node, outgoing.epoch, outgoing.stamp())
+            self.ready_frame = self.batches[0].frame(self.name, outgoing.epoch, outgoing.stamp())
         return self.ready_frame
 
     def frame_left(self) -> int:
@@ -235,3 +211,24 @@ class Link:
         self.queued_messages -= batch.count
         self.queued_bytes -= len(batch)
         return batch.count
+
+
+class TransportState(Struct, eq=False):
+    """What a transport shares with its sender, its receiver and its guard."""
+
+    settings: TransportSettings
+    loop: asyncio.AbstractEventLoop
+    report: Report
+    lose: Callable[[Link, str], None]
+    """Ends a link, with the reason."""
+    links: dict[Node, Link] = {}
+    connections: Connections = field(default_factory=Connections)
+    listener: Listener | None = None
+    counters: Counter[str] = field(default_factory=Counter)
+
+    def count(self, what: str, **fields: object) -> None:
+        """Count an event. Report only its 1st, 2nd, 4th, 8th ... occurrence, to avoid flooding the log."""
+        self.counters[what] += 1
+        count = self.counters[what]
+        if not count & (count - 1):
+            self.report(what, {**fields, "count": count})

@@ -1,14 +1,20 @@
-"""The receiving half of the ZeroMQ transport: determines the node, principal and epoch of incoming frames."""
+"""Reads and checks frames, and delivers their messages to the process, with backpressure and fairness.
+
+While the process has room, messages are delivered at once. Otherwise they wait in the intake, and reading slows to one
+frame per connection and round, so that ZeroMQ and TCP push back on heavy senders. A peer that still fills its queue is
+disconnected, with a notice that gives the reason.
+"""
 
 from __future__ import annotations
 
-from functools import partial
+import asyncio
+from collections.abc import Callable, Sequence
 
+import msgspec
 import zmq
 
 from ..protocol.errors import PeerError
-from ..protocol.ids import Address, Node
-from .buffer_guard import FRAMING_BYTES
+from ..protocol.ids import Address, Node, Principal, address
 from .codec import (
     SHORT_FRAME_BYTES,
     Batch,
@@ -18,33 +24,37 @@ from .codec import (
     FrameTooFull,
     Unreadable,
     open_frame,
+    packed,
+    read_envelope,
     read_frame,
 )
-from .intake import is_trusted
-from .key_ring import agent_at
+from .intake import PORTION, Account, Intake, Parcel, is_trusted
 from .link import FrameVerdict
-from .security import ANONYMOUS, CLUSTER
-from .zap import read_user_id
-from .zmq_buffers import BufferPart
-from .zmq_links import Connection, Link, is_dialable, is_node
-from .zmq_sending import FRAME_TOO_FULL, FULL, REVOKED, TOO_MANY
-from .zmq_sockets import NO_WAIT, Dialled, is_readable
-
-_CLOSING_MAX_US = 1_000_000
-"""An ended connection is removed after this time, even if some of its frames are unread."""
-_CLOSING_CROWDED_US = 50_000
-"""The same under backlog: a replica must learn quickly that its leader is gone."""
+from .security import CLUSTER
+from .transport import Deliver, LinkLost, Transport
+from .zmq_links import FRAME_TOO_FULL, SENDS_TOO_MUCH, Connection, Link, TransportState, monotonic_us
+from .zmq_sending import Sender
+from .zmq_sockets import FRAMING_BYTES, NO_WAIT, Dialled, is_readable
 
 SMALL_FRAME_BYTES = 4_096
 """Frames up to this size may wait in ZeroMQ, which limits only their number. Larger ones are read and accounted."""
-
 CROWDED_BUDGET = 64
 """Messages read at a time while the intake is not empty: queued messages have priority."""
-
 BYTES_PER_MESSAGE = 1_024
 """Reading this many bytes counts as one message of a budget."""
+REFILL_BELOW = 64
+"""The intake delivers only while the inbox is shorter than this, so new messages are handled soon."""
+LONG_TURN_NS = 1_000_000
+"""After a turn longer than this, clients get fewer messages per round."""
+BEHIND_MESSAGES = 256
+"""If an account has more messages in the intake, each of its connections is read at one frame per round."""
+MAX_DECODED_MESSAGES = 10_000
+"""If an account has more messages in the intake, further ones wait encoded: the intake's limits count encoded bytes."""
+NO_BUDGET = 1 << 40
+"""As a budget: read everything."""
 
-_ALL = 1 << 40
+Admit = Callable[[bytes, zmq.Frame, Frame | Bulk], Connection | None]
+"""`(routing id, part, frame)`: registers an inbound connection at its first frame; None if that is invalid."""
 
 
 def _contents(part: zmq.Frame) -> bytes | memoryview:
@@ -52,67 +62,68 @@ def _contents(part: zmq.Frame) -> bytes | memoryview:
     return part.buffer if len(part) > SHORT_FRAME_BYTES else part.bytes
 
 
-class ReceivingHalf(BufferPart):
-    """Accepts connections, and reads and checks their frames."""
+class Receiver:
+    """Receives for `transport`, through which it answers unreadable messages."""
 
-    #: Connections on which no frame was sent yet; see `_sweep`.
-    _unproven: list[Connection]
-    _max_connections: int
-    _max_client_connections: int
-    _making_room = False
-    #: Whether `_finish_closing` is scheduled.
-    _finishing = False
+    def __init__(
+        self,
+        state: TransportState,
+        transport: Transport,
+        sender: Sender,
+        admit: Admit,
+        deliver: Deliver,
+        lost: LinkLost,
+    ) -> None:
+        self._state, self._counters = state, state.counters
+        self._transport, self._sender, self._admit = transport, sender, admit
+        self._deliver, self._on_link_lost = deliver, lost
+        self.intake = Intake()
+        #: Read for every frame.
+        self._turns = self.intake.turns
+        #: Whether the last read of the listening socket stopped before it was empty.
+        self.unread = False
+        #: Node whose link-loss event is queued behind its messages -> the account that holds them.
+        self.unreported: dict[Node, str] = {}
+        #: Messages delivered per client and round; fewer while handling is slow.
+        self._portion = PORTION
+        self._waiting: Callable[[], int] = lambda: 0
+        self._urgent: frozenset[str] = frozenset()
+        self._flush_handle: asyncio.Handle | None = None
+        self._intake_handle: asyncio.Handle | None = None
+        self._closed = False
 
-    # -- outbound connections ------------------------------------------------------------------------------------------
+    def close(self) -> None:
+        """Deliver nothing more."""
+        self._closed = True
+        for handle in filter(None, (self._flush_handle, self._intake_handle)):
+            handle.cancel()
 
-    def _on_dialled_event(self, dialled: Dialled, event: int) -> None:
-        link = self._links.get(dialled.node)
-        if link is None or link.dialled is not dialled:
-            return
-        if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-            dialled.up = True
-            if self._ring and dialled.handshake and self._ring.note_listener(dialled.handshake.server_public):
-                self._loop.call_soon(self._review_keys)
-            if link.path is None:
-                link.path = dialled
-                if not link.batches:
-                    link.batches.append(Batch())  # an empty frame tells the other side who we are
-                self._transmit(link)
-        elif event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
-            self._count("refused.by-peer", node=dialled.node, text="our key is not known there")
-            if self._ring is not None and self._ring.refresh():
-                self._loop.call_soon(self._review_keys)
-            self._lose(link, "not-admitted")  # ZeroMQ would not try again by itself
-        elif event != zmq.EVENT_DISCONNECTED:
-            self._try_next_key(link, dialled)
-        elif dialled.up:
-            self._loop.call_soon(self._on_dialled_ended, dialled)
+    def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
+        """See transport.Regulated."""
+        self._waiting = waiting
+        self._urgent = urgent
 
-    def _on_dialled_ended(self, dialled: Dialled) -> None:
-        self._drain_dialled(dialled, budget=_ALL)  # read the remaining frames: at most ZeroMQ's high-water mark
-        link = self._links.get(dialled.node)
-        if link is not None and link.dialled is dialled:
-            self._lose(link, "disconnected")
+    # -- sockets -------------------------------------------------------------------------------------------------------
 
-    def _on_dialled_readable(self, dialled: Dialled) -> None:
+    def on_dialled_readable(self, dialled: Dialled) -> None:
         if not dialled.unread:  # otherwise a read is already scheduled, and extra ones would starve the loop
             self._read_dialled(dialled)
 
     def _read_dialled(self, dialled: Dialled) -> None:
         drained = False
         try:
-            drained = self._drain_dialled(dialled, self._settings.turn_messages)
+            drained = self.drain_dialled(dialled, self._state.settings.turn_messages)
         finally:
             dialled.unread = not drained
             if not drained:
-                self._loop.call_soon(self._read_dialled, dialled)
-        if self._blocked:
-            self._retry_blocked()
+                self._state.loop.call_soon(self._read_dialled, dialled)
+        if self._sender.blocked:
+            self._sender.retry_blocked()
 
-    def _drain_dialled(self, dialled: Dialled, budget: int) -> bool:
+    def drain_dialled(self, dialled: Dialled, budget: int) -> bool:
         """Read up to about `budget` messages. Returns True if the socket is empty."""
         socket = dialled.socket
-        may_hold_back = budget < _ALL
+        may_hold_back = budget < NO_BUDGET
         while budget > 0:
             if socket.closed:
                 return True
@@ -124,88 +135,32 @@ class ReceivingHalf(BufferPart):
         return False
 
     def _on_dialled_frame(self, dialled: Dialled, data: bytes) -> int:
-        frame = self._read(data, dialled.node)
-        link = self._links.get(dialled.node)
+        frame = self._decode(data, dialled.node)
+        link = self._state.links.get(dialled.node)
         if frame is None or link is None or link.dialled is not dialled:
             return 1
         # Identify the peer by the name we dialled, which may differ from its own.
-        return self._take(link, dialled, *frame, len(data))
+        return self._accept_frame(link, dialled, *frame, len(data))
 
-    # -- inbound connections -------------------------------------------------------------------------------------------
-
-    def _on_listener_event(self, event: int, descriptor: int) -> None:
-        if event == zmq.EVENT_ACCEPTED:
-            self._watch_buffers()
-            if self._handshakes.accepted(descriptor) and not self._making_room:
-                self._making_room = True
-                self._loop.call_soon(self._make_room)
-        elif event == zmq.EVENT_DISCONNECTED:
-            self._handshakes.over(descriptor)
-            connection = self._connections.disconnected(descriptor)
-            if connection is not None:
-                self._on_ended(connection)
-        elif event != zmq.EVENT_HANDSHAKE_SUCCEEDED:
-            self._count("handshakes_refused")
-
-    def _make_room(self) -> None:
-        """Free descriptors by closing connections that have sent no frame yet."""
-        self._making_room = False
-        if self._closed or self._listener is None:
-            return
-        surplus = self._handshakes.surplus()
-        for descriptor, number in surplus:
-            self._listener.hang_up(descriptor, partial(self._handshakes.is_still, descriptor, number), 0)
-        text = "few file descriptors are left: the oldest connections that have shown no key are closed"
-        self._count("silent_connections_closed", text=text, now=len(surplus), silent=len(self._handshakes))
-
-    def _on_ended(self, connection: Connection) -> None:
-        self._connections.closing(connection, self._clock.monotonic_us())
-        self._finish_closing_soon()
-
-    def _finish_closing_soon(self) -> None:
-        if not self._finishing:
-            self._finishing = True
-            self._loop.call_soon(self._finish_closing)
-
-    def _finish_closing(self) -> None:
-        self._finishing = False
-        if self._closed:
-            return
-        # In a flood the socket is never empty. By this timeout, each connection has been read many times.
-        patience_us = _CLOSING_CROWDED_US if self.behind else _CLOSING_MAX_US
-        late = self._clock.monotonic_us() - self._connections.closing_since_us > patience_us
-        if not self._drain_router(self._settings.turn_messages) and not late:
-            self._finish_closing_soon()
-            return
-        for connection in self._connections.take_closed():
-            self._forget(connection)
-
-    def _forget(self, connection: Connection) -> None:
-        """End the link of a connection that is closed."""
-        link, connection.link = connection.link, None
-        if link is not None and link.route is connection:
-            link.route = None
-            self._lose(link, "disconnected")
-
-    def _on_router_readable(self) -> None:
-        if not self._unread:  # see `_on_dialled_readable`
+    def on_router_readable(self) -> None:
+        if not self.unread:  # see `on_dialled_readable`
             self._read_router()
 
     def _read_router(self) -> None:
         drained = False
         try:
-            drained = self._drain_router(self._settings.turn_messages)
+            drained = self.drain_router(self._state.settings.turn_messages)
         finally:
-            self._unread = not drained
+            self.unread = not drained
             if not drained:
-                self._loop.call_soon(self._read_router)
-        if self._blocked:
-            self._retry_blocked()
+                self._state.loop.call_soon(self._read_router)
+        if self._sender.blocked:
+            self._sender.retry_blocked()
 
-    def _drain_router(self, budget: int) -> bool:
+    def drain_router(self, budget: int) -> bool:
         """Read up to about `budget` messages. Returns True if the socket is empty."""
-        assert self._listener is not None
-        socket = self._listener.socket
+        assert self._state.listener is not None
+        socket = self._state.listener.socket
         waiting = self._turns
         if waiting:
             budget = min(budget, CROWDED_BUDGET)
@@ -214,12 +169,12 @@ class ReceivingHalf(BufferPart):
             if self._closed or not is_readable(socket):
                 return True
             routing_id = socket.recv(NO_WAIT)
-            connection = self._connections.get(routing_id)
+            connection = self._state.connections.get(routing_id)
             part = socket.recv(NO_WAIT, copy=False)
             if part.more:  # our frames have one part; skip the rest so that it is not read as a routing id
                 while socket.getsockopt(zmq.RCVMORE):
                     socket.recv(NO_WAIT)
-                self._count("dropped.undecodable", error="frame in several parts")
+                self._state.count("dropped.undecodable", error="frame in several parts")
                 continue
             # A long frame takes long to read, also when it holds one message or is dropped.
             budget -= max(self._on_routed_frame(routing_id, connection, part), len(part) // BYTES_PER_MESSAGE)
@@ -231,170 +186,215 @@ class ReceivingHalf(BufferPart):
                     read.add(routing_id)
         return False
 
+    # -- frames --------------------------------------------------------------------------------------------------------
+
     def _on_routed_frame(self, routing_id: bytes, connection: Connection | None, part: zmq.Frame) -> int:
         if connection is None:
             return self._on_first_frame(routing_id, part)
         connection.read_bytes += len(part) + FRAMING_BYTES
         link = connection.link
         if link is None:
-            self._count("dropped.late", node=connection.node)
+            self._state.count("dropped.late", node=connection.node)
             return 1
         data = _contents(part)
         # Leave a client's messages undecoded if they will be queued.
-        found = self._read(data, connection.node, bool(self._turns) and connection.is_client)
+        found = self._decode(data, connection.node, bool(self._turns) and connection.is_client)
         if found is None:
             return 1
         frame, bad = found
         if frame.node != connection.node:
-            self._count("dropped.spoofed", node=connection.node, claimed=frame.node)
+            self._state.count("dropped.spoofed", node=connection.node, claimed=frame.node)
             return 1
-        return self._take(link, connection, frame, bad, len(data))
+        return self._accept_frame(link, connection, frame, bad, len(data))
 
     def _on_first_frame(self, routing_id: bytes, part: zmq.Frame) -> int:
         data = _contents(part)
-        found = self._read(data, "")
+        found = self._decode(data, "")
         if found is None:
             if len(data) > SMALL_FRAME_BYTES:
                 self._hang_up_on_stranger(part)
             return 1
-        connection = self._meet(routing_id, part, found[0])
+        connection = self._admit(routing_id, part, found[0])
         if connection is None or connection.link is None:
             return 1
-        return self._take(connection.link, connection, *found, len(data))
+        return self._accept_frame(connection.link, connection, *found, len(data))
 
     def _hang_up_on_stranger(self, part: zmq.Frame) -> None:
         """Close a connection whose first frame is large and unreadable. There is no epoch for sending a notice."""
-        assert self._listener is not None
+        assert self._state.listener is not None
         descriptor = part.get(zmq.SRCFD)
         assert isinstance(descriptor, int)
-        self._listener.hang_up(descriptor, lambda: True, 0)
+        self._state.listener.hang_up(descriptor, lambda: True, 0)
 
-    def _meet(self, routing_id: bytes, part: zmq.Frame, frame: Frame | Bulk) -> Connection | None:
-        """Register a connection at its first frame, and attach it to its link or refuse it."""
-        assert self._listener is not None
-        if len(routing_id) != 5 or routing_id[0] or not is_node(frame.node):
-            self._count("dropped.bad-node", node=frame.node[:100])
-            return None
-        # First handle disconnect events of earlier connections with the same descriptor.
-        self._listener.monitor.drain()
-        principal, key = (ANONYMOUS, b"") if self._keys is None else read_user_id(str(part.get("User-Id")))
-        descriptor = part.get(zmq.SRCFD)
-        assert isinstance(descriptor, int)
-        epoch = self._mint.next(self._clock.now_us())
-        connection = Connection(routing_id, descriptor, principal, frame.node, epoch, self._clock.monotonic_us())
-        connection.key, connection.read_bytes = key, len(part) + FRAMING_BYTES
-        if not self._is_valid(connection):
-            objection = REVOKED  # between its handshake and its first frame
-        elif len(self._connections) >= self._max_connections:
-            objection = FULL
-        elif connection.is_client and self._connections.count(principal) >= self._max_client_connections:
-            objection = TOO_MANY
-        else:
-            self._handshakes.over(descriptor)
-            self._connections.add(connection)
-            objection = self._claim(connection) if frame.sequence == 1 else "not-first"
-        if objection:
-            self._count(f"refused.{objection}", node=frame.node, principal=principal)
-            self._refuse(connection, objection)
-        else:
-            self._unproven.append(connection)
-            self._sweep_later()
-        return connection
-
-    def _claim(self, connection: Connection) -> str:
-        """Attach `connection` to its node's link. Returns the reason for refusal, or empty on success."""
-        node = connection.node
-        if node == self.node:
-            return "my-name"
-        if self._keys is not None and is_dialable(node) and connection.principal not in (CLUSTER, agent_at(node)):
-            return "not-cluster"  # only masters and agents listen, and an agent's own key is for one host
-        link = self._links.get(node)
-        if link is not None and link.dialled is not None and link.dialled.up:
-            link.dialled.monitor.drain()  # the peer may be connecting because our outbound connection closed
-            link = self._links.get(node)
-        if link is not None and link.route is not None:
-            if link.route.principal != connection.principal:
-                return "claimed"
-            if connection.older_than(link.route):
-                return "late"
-            self._lose(link, "replaced")  # the peer was started again, or opened a new epoch
-            link = self._links.get(node)  # the link-loss callback may have dialled the node again
-        if link is None:
-            account = node if is_trusted(connection.principal) else connection.principal
-            if self._untold.get(node, account) != account:
-                return "claimed"  # our actors have not yet seen the previous owner's link end
-            link = self._links[node] = Link(node, self._clock.monotonic_us())
-            link.account = account
-        if link.path is None:
-            self._hang_up(link, 0)  # our outbound connection is not up yet; send on the inbound one
-            link.path = connection
-        link.route = connection
-        connection.link = link
-        self._transmit(link)
-        return ""
-
-    # -- frames in -----------------------------------------------------------------------------------------------------
-
-    def _read(
+    def _decode(
         self, data: bytes | memoryview, node: str, late: bool = False
     ) -> tuple[Frame | Bulk, list[Unreadable]] | None:
-        self.counters["frames_received"] += 1
-        self.counters["bytes_received"] += len(data)
+        self._counters["frames_received"] += 1
+        self._counters["bytes_received"] += len(data)
         try:
             return open_frame(data, late) if late or len(data) > SHORT_FRAME_BYTES else read_frame(data)
         except PeerError as error:
-            self._count("dropped.undecodable", node=node, error=str(error))
-            link = self._links.get(Node(node))
+            self._state.count("dropped.undecodable", node=node, error=str(error))
+            link = self._state.links.get(Node(node))
             if link is not None and isinstance(error, FrameTooFull):
-                self._lose(link, FRAME_TOO_FULL)
+                self._state.lose(link, FRAME_TOO_FULL)
             return None
 
-    def _take(
+    def _accept_frame(
         self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, bad: list[Unreadable], size_bytes: int
     ) -> int:
         """Deliver or queue `frame` if it is in sequence. Returns the approximate work done, in messages."""
         fresh = source.incoming.epoch is None
         verdict = source.incoming.judge(frame.epoch, frame.sequence)
         if verdict is FrameVerdict.LATE:
-            self._count("dropped.late", node=link.node)
+            self._state.count("dropped.late", node=link.node)
             return 1
         if verdict is FrameVerdict.NEW_EPOCH and (not fresh or frame.sequence != 1):
-            self._lose(link, "new-epoch")
+            self._state.lose(link, "new-epoch")
             return 1
         if frame.notice:
-            self._lose(link, f"peer:{frame.notice[:100]}")
+            self._state.lose(link, f"peer:{frame.notice[:100]}")
             return 1
         link.silent_ms = 0
         count = len(frame.envelopes)
         if not count and not bad:
-            self._on_empty_frame(link, frame.ping)
+            if frame.ping and not link.batches:  # a queued frame is an answer too
+                link.batches.append(Batch())
+                self._sender.transmit(link)
+                self._sender.after_sending()
             return 1
-        link.used_us = self._clock.monotonic_us()
+        link.used_us = monotonic_us()
         node, principal, deliver = link.node, source.principal, self._deliver
         # A short frame is a Bulk only while the intake is not empty.
         is_bulk = size_bytes > SHORT_FRAME_BYTES and isinstance(frame, Bulk)
         if self._turns or is_bulk or self._waiting() + count > source.room:
-            self.counters["messages_received"] += count
-            self._put_aside(link, source, frame, size_bytes)
+            self._counters["messages_received"] += count
+            self._enqueue(link, source, frame, size_bytes)
             for item in bad:
-                self._answer(node, item)
+                self._refuse_message(node, item)
             return 4 + size_bytes // BYTES_PER_MESSAGE + len(bad)  # the approximate cost of reading, in messages
         envelopes: list[Envelope] = frame.envelopes  # type: ignore[assignment]  # it is no Bulk
         for envelope in envelopes:
             if self._closed:
                 return 1
             if "/" in envelope.sender:
-                self._count("dropped.malformed", node=node)
+                self._state.count("dropped.malformed", node=node)
                 continue
             deliver(envelope.to, Address(f"{node}/{envelope.sender}"), principal, envelope.cause, envelope.message)
-        self.counters["messages_received"] += count
+        self._counters["messages_received"] += count
         for item in bad:
-            self._answer(node, item)
+            self._refuse_message(node, item)
         return 1 + count + len(bad)
 
-    def _on_empty_frame(self, link: Link, ping: bool | None) -> None:
-        link.answers_pings = ping is not None
-        if ping and not link.batches:  # a queued frame is an answer too
-            link.batches.append(Batch())
-            self._transmit(link)
-            self._look_after_sending()
+    # -- the intake ----------------------------------------------------------------------------------------------------
+
+    def let_in(self, turn_ns: int = 0) -> None:
+        """Deliver from the intake while there is room, a portion of each account at most. See transport.Regulated."""
+        self._portion = max(1, self._portion // 2) if turn_ns > LONG_TURN_NS else min(PORTION, self._portion + 1)
+        intake = self.intake
+        for _ in range(min(len(intake.turns), self._state.settings.turn_messages)):
+            if self._closed or not intake.turns or self._waiting() >= REFILL_BELOW:
+                return
+            parcel, envelopes = intake.take(self._portion)
+            if parcel.is_link_loss:
+                self.unreported.pop(parcel.node, None)
+                self._on_link_lost(parcel.node)
+            else:
+                self._deliver_all(parcel.node, parcel.principal, envelopes)
+
+    def _let_in_soon(self) -> None:
+        if self._intake_handle is None:
+            self._intake_handle = self._state.loop.call_soon(self._let_in_again)
+
+    def _let_in_again(self) -> None:
+        self._intake_handle = None
+        try:
+            self.let_in()
+        finally:
+            if self.intake.turns and not self._closed:
+                self._let_in_soon()
+
+    def _enqueue(self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, size_bytes: int) -> None:
+        """Queue the messages of `frame`. Those from trusted peers to urgent ports are delivered at once."""
+        envelopes: Sequence[Envelope | msgspec.Raw] = frame.envelopes
+        principal = source.principal
+        if self._urgent and isinstance(frame, Frame) and is_trusted(principal):
+            urgent = [envelope for envelope in frame.envelopes if envelope.to in self._urgent]
+            if urgent:
+                self._deliver_all(link.node, principal, urgent)
+                envelopes = [envelope for envelope in frame.envelopes if envelope.to not in self._urgent]
+        if isinstance(frame, Frame) and self._is_behind(link.account, MAX_DECODED_MESSAGES):
+            envelopes = packed(envelopes)
+        if envelopes:
+            account = self.intake.add(link.account, Parcel(link.node, principal, envelopes, size_bytes))
+            if isinstance(source, Connection):
+                self._enforce_limits(account)
+            self._let_in_soon()
+
+    def _enforce_limits(self, account: Account) -> None:
+        settings = self._state.settings
+        only_clients = self.intake.clients_bytes > settings.max_waiting_clients_bytes
+        if only_clients or self.intake.cost_bytes > settings.max_waiting_total_bytes:
+            account = self.intake.largest(only_clients)
+        elif account.cost_bytes <= settings.max_waiting_bytes:
+            return
+        node = account.largest_sender()
+        self._state.count("cut_off", node=node, account=account.name, waiting_bytes=account.cost_bytes)
+        self._counters["dropped.cut-off"] += self.intake.drop(account.name, node)
+        link = self._state.links.get(node)
+        if link is not None:
+            self._state.lose(link, SENDS_TOO_MUCH)
+
+    def _is_behind(self, name: str, messages: int = BEHIND_MESSAGES) -> bool:
+        """Whether the account has more than `messages` queued messages."""
+        account = self.intake.get(name)
+        return account is not None and account.messages > messages
+
+    def report_link_lost(self, node: Node, account: str) -> None:
+        """Report a lost link after its queued messages: no message of the old epoch may follow the report."""
+        if self.intake.holds(account, node):
+            self.unreported[node] = account
+            self.intake.add(account, Parcel(node, CLUSTER))
+        else:
+            self._on_link_lost(node)
+
+    def _deliver_all(self, node: Node, principal: Principal, envelopes: Sequence[Envelope | msgspec.Raw]) -> None:
+        deliver = self._deliver
+        for item in envelopes:
+            if self._closed:
+                return
+            if type(item) is Envelope:
+                envelope = item
+            else:
+                assert isinstance(item, msgspec.Raw)
+                found = self._decode_late(node, item)
+                if found is None:
+                    continue
+                envelope = found
+            if "/" in envelope.sender:
+                self._state.count("dropped.malformed", node=node)
+                continue
+            deliver(envelope.to, Address(f"{node}/{envelope.sender}"), principal, envelope.cause, envelope.message)
+
+    def _decode_late(self, node: Node, data: msgspec.Raw) -> Envelope | None:
+        try:
+            found = read_envelope(data)
+        except PeerError as error:
+            self._state.count("dropped.undecodable", node=node, error=str(error))
+            return None
+        if isinstance(found, Envelope):
+            return found
+        self._refuse_message(node, found)
+        return None
+
+    def _refuse_message(self, node: Node, item: Unreadable) -> None:
+        self._state.count(f"dropped.{item.reason}", node=node, about=item.about, error=item.text)
+        refusal = item.refusal()
+        if refusal is not None and "/" not in item.sender:
+            self._transport.send(address(node, item.sender), item.to, item.cause, refusal)
+            if self._flush_handle is None:
+                self._flush_handle = self._state.loop.call_soon(self._flush_refusals)
+
+    def _flush_refusals(self) -> None:
+        self._flush_handle = None
+        self._transport.flush()

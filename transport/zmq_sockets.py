@@ -45,6 +45,13 @@ _EVENT = struct.Struct("=HI")
 _BYTES_RECEIVED = struct.Struct("=128xQ")
 """struct tcp_info of linux/tcp.h, up to tcpi_bytes_received."""
 _READINESS, _READABLE = int(zmq.EVENTS), int(zmq.POLLIN)  # plain integers, because every send uses them
+FRAMING_BYTES = 42
+"""The most that ZMTP and CURVE add to a frame (ZeroMQ's RFCs 23 and 26)."""
+HANDSHAKE_TIMEOUT_MS = 10_000
+"""A connection that has not shown a valid key by then is closed."""
+RECONNECT_MAX_MS = 1_000
+LISTENER_SEND_FRAMES, LISTENER_RECEIVE_FRAMES = 64, 4
+"""Caps on `high_water_frames` for inbound connections, whose peer may not read, and may send frames of 17 MiB."""
 KERNEL_UNSENT_BYTES = 128 << 10
 NO_WAIT, MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
 
@@ -106,23 +113,6 @@ class Monitor:
 class Dialled:
     """A DEALER: the link to a peer that we connect to. Used for one epoch, then closed."""
 
-    __slots__ = (
-        "_descriptor",
-        "_loop",
-        "failures",
-        "handshake",
-        "incoming",
-        "is_client",
-        "monitor",
-        "node",
-        "outgoing",
-        "principal",
-        "room",
-        "socket",
-        "unread",
-        "up",
-    )
-
     def __init__(
         self,
         context: Context,
@@ -141,7 +131,7 @@ class Dialled:
         #: Who the peer is once it has proved the key of the handshake.
         self.principal: Principal = ANONYMOUS if handshake is None else handshake.principal
         self.room = room_for(self.principal)
-        self.is_client = False
+        self.on_readable = on_readable
         self.incoming = Incoming()
         self.outgoing = Outgoing(epoch)
         #: Whether the peer has accepted us.
@@ -155,7 +145,7 @@ class Dialled:
             self.socket.linger = 0
             self.socket.immediate = True  # queue nothing until the connection is established
             self.socket.reconnect_ivl = settings.reconnect_ms
-            self.socket.reconnect_ivl_max = settings.reconnect_max_ms
+            self.socket.reconnect_ivl_max = RECONNECT_MAX_MS
             self.socket.connect_timeout = settings.connect_timeout_ms
             self.socket.ipv6 = node.startswith("tcp://[")
             if handshake is not None:
@@ -202,7 +192,7 @@ class Listener:
         """`inherited` is a descriptor from `release`, to listen on instead of a new one. Raises ConfigError, naming
         address and fix, when we cannot listen there."""
         self._loop = loop
-        self._on_event = on_event
+        self._on_event, self.on_readable = on_event, on_readable
         self._listening = -1
         #: The secret key with which it listens; None without security.
         self.secret = None if keys is None else keys.listener_secret
@@ -212,8 +202,8 @@ class Listener:
         _set_common(self.socket, settings)
         self.socket.linger = settings.linger_ms
         self.socket.backlog = settings.backlog
-        self.socket.sndhwm = min(settings.high_water_frames, settings.high_water_listening)
-        self.socket.rcvhwm = min(settings.high_water_frames, settings.high_water_unread)
+        self.socket.sndhwm = min(settings.high_water_frames, LISTENER_SEND_FRAMES)
+        self.socket.rcvhwm = min(settings.high_water_frames, LISTENER_RECEIVE_FRAMES)
         self.socket.router_mandatory = True  # distinguishes a full peer from a disconnected one
         self.socket.ipv6 = listen.startswith("tcp://[")
         if listen.startswith("ipc://"):  # every user can reach an abstract socket, and only the relay may
@@ -328,7 +318,7 @@ def _set_common(socket: Socket, settings: TransportSettings) -> None:
     socket.maxmsgsize = MAX_FRAME_BYTES
     socket.sndhwm = settings.high_water_frames
     socket.rcvhwm = settings.high_water_frames
-    socket.handshake_ivl = settings.handshake_timeout_ms
+    socket.handshake_ivl = HANDSHAKE_TIMEOUT_MS
     keep_alive(socket, settings.heartbeat_interval_ms, settings.heartbeat_timeout_ms)
 
 

@@ -89,11 +89,10 @@ class Listener:
             listen=listen,
             advertise_host=advertise,
             behind=behind,
+            relayed_bytes=() if self.shared_port is None else self.shared_port.received_bytes,
             report=self._on_report,
             settings=MASTER_TRANSPORT if self.part.role == "master" else None,
         )
-        if self.shared_port is not None:
-            self.transport.relayed_bytes = self.shared_port.received_bytes
         port = self.transport.node.rpartition(":")[2]
         if self.part.port == 0:
             self.reserve.write(self._port_file(), seal_line(f"port {port}"))

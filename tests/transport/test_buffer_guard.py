@@ -59,9 +59,8 @@ def master(request: pytest.FixtureRequest, world: ZmqWorld, keys: Keys, monkeypa
     request.addfinalizer((stack := ExitStack()).close)
     port = stack.enter_context(sharing())
     port.master.close()  # the transport takes its place
-    end = world.end(keys, listen=f"tcp://127.0.0.1:{port.port}", behind=f"ipc://@{port.name}", settings=SMALL)
-    end.transport.relayed_bytes = port.received_bytes
-    return end
+    listen, behind = f"tcp://127.0.0.1:{port.port}", f"ipc://@{port.name}"
+    return world.end(keys, listen=listen, behind=behind, relayed_bytes=port.received_bytes, settings=SMALL)
 
 
 @pytest.mark.zmq
@@ -79,8 +78,8 @@ def test_unfinished_frames_without_a_key_are_closed_oldest_first_and_once(
                 stack.enter_context(socket.create_connection(("127.0.0.1", int(master.node.split(":")[2]))))
             )
             strangers[-1].sendall(GREETING + b"\x06" + (len(PART) + 1).to_bytes(8) + PART)
-            world.run_until(lambda count=count: master.transport._handshakes._number == count)  # type: ignore[misc]
-        world.run_until(lambda: len(master.transport._handshakes) == 2)
+            world.run_until(lambda count=count: master.transport._guard.handshakes._number == count)  # type: ignore[misc]
+        world.run_until(lambda: len(master.transport._guard.handshakes) == 2)
 
         strangers[0].settimeout(5)
         while strangers[0].recv(1_000):  # the master's greeting, and then the end

@@ -112,7 +112,7 @@ def test_nobody_answers_a_refusal() -> None:
 
 def test_unknown_fields_are_ignored() -> None:
     envelope = ["master", "agent", "c1", {"t": "Ping", "term": 1, "mood": {"deep": [1, None]}}, "further"]
-    data = msgspec.msgpack.encode((1, NODE, 7, 1, "", [envelope], None, {"further": 1}))
+    data = msgspec.msgpack.encode((1, NODE, 7, 1, "", [envelope], False, {"further": 1}))
 
     frame, bad = codec.read_frame(data)
 

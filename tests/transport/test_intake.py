@@ -53,7 +53,7 @@ def test_news_of_a_lost_link_come_behind_its_messages_and_are_never_dropped() ->
     assert intake.drop("bob", Node("peer:1")) == 2
     (other, messages), (news, none) = intake.take(), intake.take()
 
-    assert news.news and none == []
+    assert news.is_link_loss and none == []
     assert (other.node, numbers([*messages])) == ("peer:2", [3])
     assert not intake.turns
 

@@ -259,10 +259,10 @@ def test_a_callback_that_raises_does_not_stop_what_comes_after(world: ZmqWorld, 
     def fail(actor: str, sender: Address, principal: Principal, cause: str, message: Message) -> None:
         raise ZeroDivisionError
 
-    deliver, master.transport._deliver = master.transport._deliver, fail
+    deliver, master.transport._receiver._deliver = master.transport._receiver._deliver, fail
     client.send(address(master.node, "master"), Ping(Term(1)))
     world.run_until(lambda: bool(errors))
-    master.transport._deliver = deliver
+    master.transport._receiver._deliver = deliver
     hello(world, client, master)
 
     assert [type(e) for e in errors] == [ZeroDivisionError]

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Term, address
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Teardown
-from mesos_actor.transport import unsent_frames
+from mesos_actor.transport import zmq_sending
 from mesos_actor.transport.codec import FRAME_TARGET_MESSAGES, MAX_FRAME_MESSAGES, Batch, encode_header
 from mesos_actor.transport.intake import MESSAGE_COST_BYTES
 from mesos_actor.transport.security import CLUSTER, Keys, create_client_key, load_keys
 from mesos_actor.transport.settings import TransportSettings
-from mesos_actor.transport.zmq_receiving import ReceivingHalf
+from mesos_actor.transport.zmq_receiving import Receiver
 from tests.transport.conformance import pings
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
 
@@ -78,7 +78,7 @@ def test_long_unreadable_frames_are_read_one_at_a_time(
 ) -> None:
     master, flooder = world.listening(keys), world.end(bob)
     connected(world, flooder, master)
-    counters, drain = master.transport.counters, master.transport._drain_router
+    counters, drain = master.transport.counters, master.transport._receiver.drain_router
     emptied: list[bool] = []
 
     def noted(budget: int) -> bool:
@@ -87,7 +87,7 @@ def test_long_unreadable_frames_are_read_one_at_a_time(
         emptied.extend([is_empty] * (counters["dropped.undecodable"] - before))
         return is_empty
 
-    monkeypatch.setattr(master.transport, "_drain_router", noted)
+    monkeypatch.setattr(master.transport._receiver, "drain_router", noted)
     dialled = next(iter(flooder.transport._dialled.values())).dialled
     assert dialled is not None
     for _ in range(3):
@@ -98,12 +98,12 @@ def test_long_unreadable_frames_are_read_one_at_a_time(
 
 
 def test_a_long_queue_waits_encoded_and_in_order(world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesos_actor.transport.zmq_intake.MAX_DECODED_MESSAGES", 0)
+    monkeypatch.setattr("mesos_actor.transport.zmq_receiving.MAX_DECODED_MESSAGES", 0)
     master, agent = world.listening(keys), world.end(keys)
     connected(world, agent, master)
-    read_late = Mock(wraps=master.transport._read_late)
-    monkeypatch.setattr(master.transport, "_read_late", read_late)
-    busy, intake = Busy(master), master.transport._intake
+    read_late = Mock(wraps=master.transport._receiver._decode_late)
+    monkeypatch.setattr(master.transport._receiver, "_decode_late", read_late)
+    busy, intake = Busy(master), master.transport._receiver.intake
     agent.send(address(master.node, "master"), Ping(Term(1)))
     world.run_until(lambda: intake.cost_bytes > 0)
     first_bytes = intake.cost_bytes
@@ -124,7 +124,7 @@ def test_a_question_does_not_wait_behind_anothers_flood(world: ZmqWorld, keys: K
     send_frame(world, flooder, MAX_FRAME_MESSAGES)
     world.run_until(lambda: master.transport.crowded)
     asker.send(address(master.node, "master"), Ping(Term(7)))
-    world.run_until(lambda: len(master.transport._intake.turns) == 2)
+    world.run_until(lambda: len(master.transport._receiver.intake.turns) == 2)
     del master.delivered[:]
     busy.waiting = 0
     world.run_until(lambda: any(found.message == Ping(Term(7)) for found in master.delivered))
@@ -158,7 +158,7 @@ def test_whoever_fills_his_queue_is_cut_off_and_a_lost_link_is_told_behind_its_m
     world.run_until(lambda: len(master.lost) == 2)
     assert master.messages[-3:] == pings(3)
     assert master.story[-1] == leaver.node
-    assert master.transport._intake.clients_bytes == 0
+    assert master.transport._receiver.intake.clients_bytes == 0
 
 
 def test_a_socket_that_is_never_empty_is_read_once_a_round_however_often_it_is_told_of(
@@ -171,11 +171,11 @@ def test_a_socket_that_is_never_empty_is_read_once_a_round_however_often_it_is_t
     assert dialled is not None
     looks: Counter[str] = Counter()
     with monkeypatch.context() as patch:
-        patch.setattr(ReceivingHalf, "_drain_router", lambda *_: looks.update(["router"]))
-        patch.setattr(ReceivingHalf, "_drain_dialled", lambda *_: looks.update(["dialled"]))
+        patch.setattr(Receiver, "drain_router", lambda *_: looks.update(["router"]))
+        patch.setattr(Receiver, "drain_dialled", lambda *_: looks.update(["dialled"]))
         for _ in range(20):
-            master.transport._on_router_readable()
-            client.transport._on_dialled_readable(dialled)
+            master.transport._receiver.on_router_readable()
+            client.transport._receiver.on_dialled_readable(dialled)
         world.loop.run_until_complete(asyncio.sleep(0))
 
     assert 1 < looks["router"] < 10
@@ -260,8 +260,8 @@ def test_executors_that_read_nothing_share_one_limit_which_the_kernel_does_not_r
     world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch, size_bytes: int
 ) -> None:
     """Each is sent less than the limit, and less than a socket's send buffer can grow to."""
-    monkeypatch.setattr(unsent_frames, "COUNT_EVERY_BYTES", 1 << 16)
-    monkeypatch.setattr("mesos_actor.transport.zmq_sending.EXECUTORS_FACTOR", 1)
+    monkeypatch.setattr(zmq_sending, "COUNT_EVERY_BYTES", 1 << 16)
+    monkeypatch.setattr(zmq_sending, "EXECUTORS_FACTOR", 1)
     settings = replace(QUICK, heartbeat_interval_ms=0, max_unsent_bytes=2_000_000)
     agent = world.listening(keys, settings=settings)
     for number in range(8):

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-import msgspec
 import pytest
 import zmq
 
 from mesos_actor.protocol.ids import Node, Term, address
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.transport import codec
-from mesos_actor.transport.codec import Batch, encode_header
+from mesos_actor.transport.codec import Batch
 from mesos_actor.transport.settings import TransportSettings
 from tests.transport.zmq_world import ZmqEnd, ZmqWorld, cluster_keys
 
@@ -74,18 +73,6 @@ def test_a_client_whose_loop_is_blocked_stays_connected(link: Link) -> None:
     assert not link.master.lost
 
 
-def test_a_master_of_a_version_without_pings_is_not_lost(link: Link, monkeypatch: pytest.MonkeyPatch) -> None:
-    def former(_batch: Batch, node: Node, epoch: int, sequence: int, notice: str = "") -> bytes:
-        return encode_header(node, epoch, sequence, 0, notice)
-
-    monkeypatch.setattr(Batch, "frame", former)
-    link.master.transport._prove(link.master.transport._unproven[0])
-    link.wait_for_frame()
-    link.sweep(link.client, 100)
-
-    assert not link.client.lost
-
-
 @pytest.mark.parametrize("ping", [False, True])
 def test_every_decoder_reads_whether_a_frame_is_a_ping(ping: bool) -> None:
     data, decoder = Batch(ping).frame(Node("peer:1"), 2, 3), codec._FrameDecoder()
@@ -95,20 +82,11 @@ def test_every_decoder_reads_whether_a_frame_is_a_ping(ping: bool) -> None:
     assert [frame.ping for frame in (*frames, decoder.decode(data))] == [ping] * 4
 
 
-def test_a_version_without_pings_can_read_one() -> None:
-    fields = ["version", "node", "epoch", "sequence", "notice", "envelopes"]
-    former = msgspec.defstruct("Frame", fields, array_like=True)
-
-    read = msgspec.msgpack.decode(Batch(ping=True).frame(Node("peer:1"), 2, 3), type=former)
-
-    assert msgspec.structs.astuple(read) == (1, "peer:1", 2, 3, "", [])
-
-
 def test_tcp_watches_both_sides_and_the_heartbeats_of_zeromq_are_off(tmp_path: Path) -> None:
     world, keys = ZmqWorld(), cluster_keys(tmp_path)
     master, client = world.listening(keys), world.end(keys)
     client.transport.watch(master.node)
-    ends = [master.transport._listener, client.transport._links[master.node].dialled]
+    ends = [master.transport._state.listener, client.transport._links[master.node].dialled]
     options = (zmq.HEARTBEAT_IVL, zmq.TCP_KEEPALIVE, zmq.TCP_MAXRT)
 
     found = [[end.socket.getsockopt(option) for option in options] for end in ends if end is not None]

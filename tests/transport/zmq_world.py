@@ -182,9 +182,8 @@ class ZmqPair(Pair):
 
     def kill_right(self) -> None:
         """What the other side sees of a kill -9: the connection gone, without a goodbye, and nobody listening."""
-        told, self.right.transport._tell_lost = self.right.transport._tell_lost, lambda node: None
+        self.right.transport._receiver._on_link_lost = lambda node: None
         self.right.transport.close()
-        self.right.transport._tell_lost = told
 
     def restart_right(self) -> ZmqEnd:
         self.right = self._world.end(self._keys, listen=self._listen, behind=self._behind)

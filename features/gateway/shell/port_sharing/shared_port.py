@@ -57,7 +57,7 @@ class SharedPort:
         self.inner = f"ipc://@{self._name}"
         self._counters = os.fdopen(os.memfd_create("received-bytes"), "rb")
         self.received_bytes = shared_counters(self._counters.fileno())
-        """What each of the process's descriptors has received, for `ZmqTransport.relayed_bytes`."""
+        """What each of the process's descriptors has received, for the transport's `relayed_bytes`."""
         self._gateways: socket.socket | None = None
         self._socket_file: Path | None = None
         self._control: socket.socket | None = None

@@ -13,13 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ....protocol.messages.base import Value
-from ....protocol.messages.history import (
-    DAY_US,
-    FrameworkHistory,
-    HistoryRows,
-    TaskHistory,
-    UsageHistory,
-)
+from ....protocol.messages.history import DAY_US, FrameworkHistory, HistoryRows, TaskHistory, UsageHistory
 
 PAGE_ROWS = 1_000
 """Rows of one table in one answer to another master."""

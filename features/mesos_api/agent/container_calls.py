@@ -10,11 +10,7 @@ from msgspec.structs import replace
 from ....actors.agent_parts.exec_sessions import NO_ID, ExecRefused
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import ContainerId, id_error
-from ....protocol.messages.exec_sessions import (
-    ExecResult,
-    StartExec,
-    Window,
-)
+from ....protocol.messages.exec_sessions import ExecResult, StartExec, Window
 from ...gateway.errors import CallError
 from ..conversion.translation import Json, command_of
 

@@ -15,14 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ....actors.actor import Context, handles
-from ....actors.agent_parts.exec_sessions import (
-    KILLED,
-    NO_ID,
-    ExecSession,
-    ExecSessions,
-    OnResult,
-    end_of,
-)
+from ....actors.agent_parts.exec_sessions import KILLED, NO_ID, ExecSession, ExecSessions, OnResult, end_of
 from ....actors.agent_parts.workload import Executor, TaskRun
 from ....protocol.ids import Address, ContainerId, Principal
 from ....protocol.messages.agent_api import AwaitDrain, ResumeBody
@@ -45,15 +38,7 @@ from ..conversion.translation import Json
 from ..encoding.codec import records
 from ..encoding.media_types import PROTOBUF, READERS, accepted_kind
 from ..encoding.recordio import RecordReader
-from .container_calls import (
-    SESSION,
-    as_call_error,
-    name_of,
-    shown,
-    start_of,
-    termination,
-    window_of,
-)
+from .container_calls import SESSION, as_call_error, name_of, shown, start_of, termination, window_of
 from .view import Reply
 
 RECORDIO = "application/recordio"

@@ -9,15 +9,7 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from ....protocol.errors import InvalidInput
-from ....protocol.messages.values import (
-    UNLIMITED,
-    Command,
-    ContainerSpec,
-    GroupVolume,
-    PortMapping,
-    RLimit,
-    Volume,
-)
+from ....protocol.messages.values import UNLIMITED, Command, ContainerSpec, GroupVolume, PortMapping, RLimit, Volume
 from ....protocol.validation import capabilities
 from ....protocol.validation.network import BRIDGE, MAX_PORTS
 from ....protocol.validation.rlimits import rlimits_error

@@ -100,8 +100,7 @@ def _message(message: Message, value: dict[str, Any], depth: int) -> dict[str, A
         if field is None or item is None:
             continue
         if field.is_map and isinstance(item, dict):
-            entry = field.entry.fields[1]
-            read: Any = {key: one for key, inner in item.items() if (one := _value(entry, inner, depth)) is not _ABSENT}
+            read: Any = {key: one for key, inner in item.items() if (one := _value(field, inner, depth)) is not _ABSENT}
         elif field.repeated:
             items = item if isinstance(item, list) else [item]
             read = [one for inner in items if (one := _value(field, inner, depth)) is not _ABSENT]
@@ -174,14 +173,10 @@ def _bytes(field: Field, text: str) -> bytes:
 
 def _missing(message: Message, value: dict[str, Any], prefix: str) -> Iterator[str]:
     """Yield the paths of missing required fields in Mesos' order: outer fields first."""
-    yield from (prefix + field.name for field in message.required if field.name not in value)
-    for field in message.holding:
-        if field.name not in value:
-            continue
-        item = value[field.name]
-        if isinstance(field.target, Message):
-            for index, one in enumerate(item if field.repeated else [item]):
-                yield from _missing(field.target, one, f"{prefix}{field.name}{f'[{index}]' * field.repeated}.")
-        elif isinstance(target := field.entry.fields[1].target, Message):
-            for index, one in enumerate(item.values()):
-                yield from _missing(target, one, f"{prefix}{field.name}[{index}].value.")
+    yield from (prefix + name for name, field in message.by_name.items() if field.required and name not in value)
+    for _, field in sorted(message.by_number.items()):
+        if field.name in value and isinstance(field.target, Message):
+            item, path = value[field.name], prefix + field.name
+            for index, one in enumerate(item.values() if field.is_map else item if field.repeated else [item]):
+                place = f"[{index}].value" if field.is_map else f"[{index}]" * field.repeated
+                yield from _missing(field.target, one, f"{path}{place}.")

@@ -1,14 +1,14 @@
-"""The schema of Apache Mesos' messages, parsed lazily from text.
-
-The text has 50 kB; a process that serves one API needs about a tenth of it.
-"""
+"""The schema of Apache Mesos' messages: typed views of the descriptors of the `protobuf` library, made on first use."""
 
 from __future__ import annotations
 
-import re
 from functools import cache, cached_property
+from typing import Any
 
 import msgspec
+from google.protobuf import descriptor_pool
+
+from .descriptor import SERIALISED
 
 INTEGERS = {
     "int32": (-(1 << 31), (1 << 31) - 1),
@@ -17,80 +17,48 @@ INTEGERS = {
     "uint64": (0, (1 << 63) - 1),
 }
 """The smallest and largest value of each integer type. uint64 is limited to the signed range, as our messages are."""
-SCALARS = frozenset({"bool", "bytes", "double", "string", *INTEGERS})
+_TYPES = {1: "double", 3: "int64", 4: "uint64", 5: "int32", 8: "bool", 9: "string", 12: "bytes", 13: "uint32"}
+"""The scalar types that Mesos uses, by their numbers in descriptor.proto."""
+
+POOL: Any = descriptor_pool.DescriptorPool()
+"""Separate from the default pool, in which a Mesos client in this process may have the same names."""
+POOL.AddSerializedFile(SERIALISED)
 
 
-class Enum(msgspec.Struct, frozen=True, eq=False, dict=True):
+class Enum(msgspec.Struct, frozen=True, eq=False):
     """An enum type. `numbers` maps names to wire values."""
 
-    name: str
     numbers: dict[str, int]
-
-    @cached_property
-    def names(self) -> dict[int, str]:
-        return {number: name for name, number in self.numbers.items()}
+    names: dict[int, str]
 
 
 class Field(msgspec.Struct, frozen=True, eq=False, dict=True):
-    """One field; `type` is a scalar's name, or that of a message or enum, or `{<key>,<value>}` for a map."""
+    """One field; `type` is the name of a scalar type, message or enum. Of a map, these describe the values."""
 
     name: str
     number: int
     type: str
     required: bool
     repeated: bool
+    is_map: bool
     default: bool | float | str | None
 
     @cached_property
     def target(self) -> Message | Enum | None:
-        """The field's message or enum type; None for scalars and maps."""
-        return None if self.type in SCALARS or self.is_map else definition(self.type)
-
-    @cached_property
-    def is_map(self) -> bool:
-        return self.type[0] == "{"
-
-    @cached_property
-    def entry(self) -> Message:
-        """The entry type of a map field: a message with the fields `key` and `value`."""
-        key, value = self.type[1:-1].split(",")
-        return Message("", (Field("key", 1, key, False, False, None), Field("value", 2, value, False, False, None)))
+        """The field's message or enum type; None for scalars."""
+        return None if self.type in _TYPES.values() else definition(self.type)
 
 
-class Message(msgspec.Struct, frozen=True, eq=False, dict=True):
-    """A message type. `fields` are in .proto order, which is also their order in JSON."""
+class Message(msgspec.Struct, frozen=True, eq=False):
+    """A message type. `by_name` has the fields in .proto order, which is also their order in JSON."""
 
     name: str
-    fields: tuple[Field, ...]
-
-    @cached_property
-    def by_name(self) -> dict[str, Field]:
-        return {field.name: field for field in self.fields}
-
-    @cached_property
-    def by_number(self) -> dict[int, Field]:
-        return {field.number: field for field in self.fields}
-
-    @cached_property
-    def numbers(self) -> dict[str, int]:
-        return {field.name: field.number for field in self.fields}
-
-    @cached_property
-    def required(self) -> tuple[Field, ...]:
-        return tuple(field for field in self.fields if field.required)
-
-    @cached_property
-    def holding(self) -> tuple[Field, ...]:
-        """The fields that hold messages, by their numbers."""
-        fields = [self.by_number[number] for number in sorted(self.by_number)]
-        return tuple(field for field in fields if field.is_map or isinstance(field.target, Message))
+    by_name: dict[str, Field]
+    by_number: dict[int, Field]
 
 
 def message(name: str) -> Message:
-    """The message called `name`, as in "scheduler.Call" or "TaskInfo".
-
-    Raises KeyError where the APIs have none of that name.
-    """
+    """Return the message called `name`, as in "scheduler.Call" or "TaskInfo". Raises KeyError if there is none."""
     found = definition(name)
     if not isinstance(found, Message):
         raise KeyError(name)
@@ -99,35 +67,21 @@ def message(name: str) -> Message:
 
 @cache
 def definition(name: str) -> Message | Enum:
-    """The message or enum called `name`. Raises KeyError where there is none."""
-    words = _paragraphs()[name].split()
-    if words[0][0] == "=":
-        return Enum(name, {word.partition(":")[0]: int(word.partition(":")[2]) for word in words[1:]})
-    return Message(name, tuple(map(_field, words[1:])))
+    """Return the message or enum called `name`. Raises KeyError if there is none."""
+    try:
+        fields = list(map(_field, POOL.FindMessageTypeByName(name).fields))
+    except KeyError:
+        values = POOL.FindEnumTypeByName(name).values
+        return Enum({one.name: one.number for one in values}, {one.number: one.name for one in values})
+    return Message(name, {one.name: one for one in fields}, {one.number: one for one in fields})
 
 
-def _field(word: str) -> Field:
-    match = re.fullmatch(r"(\d+)([?!*])(\w+):([^=]+)(?:=(.*))?", word)
-    assert match is not None, word
-    number, sign, name, kind, default = match.groups()
-    return Field(name, int(number), kind, sign == "!", sign == "*", default and _default(kind, default))
-
-
-def _default(kind: str, text: str) -> bool | float | str:
-    if kind == "bool":
-        return text == "true"
-    if kind == "double":
-        return float(text)
-    return int(text) if kind in INTEGERS else text
-
-
-@cache
-def _paragraphs() -> dict[str, str]:
-    # Imported lazily: most agents never decode a Mesos message.
-    from . import schema_calls, schema_types
-
-    return {
-        text.partition(" ")[0].lstrip("="): text
-        for module in (schema_types, schema_calls)
-        for text in re.split(r"\n(?! )", module.TEXT.rstrip())
-    }
+def _field(field: Any) -> Field:
+    is_map = field.message_type is not None and field.message_type.GetOptions().map_entry
+    value = field.message_type.fields_by_name["value"] if is_map else field
+    target = value.message_type or value.enum_type
+    default = field.default_value if field.has_default_value else None
+    if default is not None and target is not None:
+        default = target.values_by_number[default].name
+    kind = _TYPES[value.type] if target is None else target.full_name
+    return Field(field.name, field.number, kind, field.is_required, field.is_repeated and not is_map, is_map, default)

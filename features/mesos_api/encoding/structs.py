@@ -60,7 +60,7 @@ def struct(name: str, is_output: bool, above: int = 0) -> type[msgspec.Struct]:
         raise KeyError(name)
     fields = [
         _declared(field, name, is_output, above)
-        for field in message.fields
+        for field in message.by_name.values()
         if field.type != name or above < MAX_LIKE_THEMSELVES
     ]
     # Refusing unknown fields reveals our own typos. Requests with unknown fields fall back to the lenient decoder.
@@ -69,6 +69,8 @@ def struct(name: str, is_output: bool, above: int = 0) -> type[msgspec.Struct]:
 
 def _declared(field: Field, inside: str, is_output: bool, above: int) -> tuple[str, Any] | tuple[str, Any, Any]:
     kind: Any = struct(inside, is_output, above + 1) if field.type == inside else _type(field, is_output)
+    if field.is_map:
+        kind = dict[str, kind]
     if field.repeated:
         kind = Annotated[list[kind], Meta(max_length=None if is_output else MAX_ITEMS)]
     if field.required:
@@ -77,8 +79,6 @@ def _declared(field: Field, inside: str, is_output: bool, above: int) -> tuple[s
 
 
 def _type(field: Field, is_output: bool) -> Any:
-    if field.is_map:
-        return dict[str, _type(field.entry.fields[1], is_output)]  # type: ignore[misc]
     if field.target is None:
         return _SCALARS[field.type]
     return Literal[tuple(field.target.numbers)] if isinstance(field.target, Enum) else struct(field.type, is_output)

@@ -6,15 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from ....actors.actor import SECOND_US
-from ....actors.metrics.series import (
-    UNITS,
-    Histogram,
-    Metrics,
-    amount_series,
-    resource_series,
-    scalar_sums,
-    series,
-)
+from ....actors.metrics.series import UNITS, Histogram, Metrics, amount_series, resource_series, scalar_sums, series
 from ....actors.sharing.consumption import consumption
 from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
 from ....protocol.resources.bundle import MILLI

@@ -24,13 +24,7 @@ from ...gateway.answers import answer, only_reading
 from ...gateway.errors import CallError
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from ...gateway.routes import READONLY, READWRITE, Route, query_of
-from ..conversion.terms import (
-    RECOVERING,
-    is_active,
-    is_listed,
-    offered_by,
-    used_by,
-)
+from ..conversion.terms import RECOVERING, is_active, is_listed, offered_by, used_by
 from .endpoint_json import (
     EndpointJson,
     agent_in_full,

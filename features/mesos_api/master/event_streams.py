@@ -26,14 +26,7 @@ from ...gateway.mirroring.mirrored_state import MirroredAgent
 from ..conversion.translation import Json
 from ..encoding.codec import record
 from .message_parts import PartWriter
-from .operator_messages import (
-    agent_message,
-    framework_facts,
-    framework_info,
-    status_message,
-    task_message,
-    time_info,
-)
+from .operator_messages import agent_message, framework_facts, framework_info, status_message, task_message, time_info
 
 HEARTBEAT_US = 15 * SECOND_US
 """The longest time between two events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""

@@ -18,14 +18,7 @@ from ....protocol.messages.gateway import HostLoad
 from ....protocol.resources.bundle import MILLI, Resources
 from ....protocol.task_state import TERMINAL, TaskState
 from ...gateway.metrics.traffic import COUNTERS, with_sums
-from ...gateway.mirroring.mirror_events import (
-    AgentAdded,
-    AgentRemoved,
-    Event,
-    FrameworkRemoved,
-    Restarted,
-    TaskUpdated,
-)
+from ...gateway.mirroring.mirror_events import AgentAdded, AgentRemoved, Event, FrameworkRemoved, Restarted, TaskUpdated
 from ...gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
 from ..conversion.terms import is_active, is_listed
 from .cluster_series import allocated

@@ -12,14 +12,7 @@ from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
 from ..conversion.terms import RECOVERING, executors_for, is_listed
 from ..conversion.translation import Json
 from .message_parts import KeptTexts, PartWriter
-from .operator_messages import (
-    agent_info,
-    agent_message,
-    executor_message,
-    framework_message,
-    plain,
-    task_message,
-)
+from .operator_messages import agent_info, agent_message, executor_message, framework_message, plain, task_message
 
 GETS = "master.Response.Get"
 STATE_PARTS = ("GET_AGENTS", "GET_TASKS", "GET_FRAMEWORKS", "GET_EXECUTORS")

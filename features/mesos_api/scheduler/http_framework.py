@@ -42,14 +42,7 @@ from ....protocol.senders import Sender
 from ..conversion.network_infos import add_address
 from ..conversion.operations import status_event
 from ..conversion.status_texts import as_in_mesos
-from ..conversion.translation import (
-    Capabilities,
-    Json,
-    capabilities_of,
-    framework_info,
-    status_json,
-    wait_status,
-)
+from ..conversion.translation import Capabilities, Json, capabilities_of, framework_info, status_json, wait_status
 from .inverse_offers import InverseOfferBook
 from .live_tasks import LiveTasks
 from .offer_constraints import OfferConstraints

@@ -25,11 +25,7 @@ from ..encoding.codec import read_protobuf
 from .admission import Admission
 from .http_framework import HttpFramework
 from .legacy_calls import LEGACY_CALLS
-from .subscription_rules import (
-    SubscribeRequest,
-    owner_of,
-    subscription_error,
-)
+from .subscription_rules import SubscribeRequest, owner_of, subscription_error
 from .voices import LIBPROCESS, MAX_PORT, DriverMessages
 
 CALL = "mesos.scheduler.Call"

@@ -18,13 +18,7 @@ from ..conversion.translation import Json, shown_uuid
 from ..encoding.media_types import READERS, accepted_kind, check_post
 from .admission import Admission
 from .http_framework import HttpFramework
-from .subscription_rules import (
-    SubscribeRequest,
-    check_owner,
-    owner_of,
-    subscription_error,
-    update_error,
-)
+from .subscription_rules import SubscribeRequest, check_owner, owner_of, subscription_error, update_error
 from .voices import EventStream
 
 MAX_REMOVED = 1_000

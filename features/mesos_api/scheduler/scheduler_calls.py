@@ -14,14 +14,7 @@ from ....protocol.messages.base import Message
 from ....protocol.messages.bounds import MAX_FEW, MAX_NAME_CHARS
 from ....protocol.messages.hosts import AnswerInverseOffer
 from ....protocol.messages.operations import AcknowledgeOperation, OperationStatus, ReconcileOperations
-from ....protocol.messages.scheduler import (
-    Accept,
-    Decline,
-    Kill,
-    Reconcile,
-    StopExecutor,
-    ToExecutor,
-)
+from ....protocol.messages.scheduler import Accept, Decline, Kill, Reconcile, StopExecutor, ToExecutor
 from ....protocol.messages.values import DEFAULT_REFUSE_MS, Filters, Launch, Offer, Status, Task
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.operations import ResourceOperation

@@ -141,7 +141,7 @@ def generated(rng: random.Random, kind: str, words: dict[str, list[str]], depth:
         }
         return rng.choice(choices.get(field.type) or (*schema.INTEGERS[field.type], 1))
 
-    fields = [one for one in schema.message(kind).fields if not one.is_map]
+    fields = [one for one in schema.message(kind).by_name.values() if not one.is_map]
     return {
         one.name: [value(one)] if one.repeated else value(one)
         for one in fields

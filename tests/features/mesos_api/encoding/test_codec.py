@@ -234,6 +234,25 @@ def test_protobuf_without_measure_is_refused(monkeypatch: pytest.MonkeyPatch) ->
         codec.read_protobuf("scheduler.Call.Suppress", roles * 11)
 
 
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        ("Offer.Operation", lambda count: {"reserve": {"resources": [{"name": "", "type": "SET"}] * count}}),
+        ("quota.QuotaConfig", lambda count: {"role": "", "limits": {f"{n}": {"value": 1.0} for n in range(count)}}),
+    ],
+)
+def test_values_inside_messages_and_maps_count_too(monkeypatch: pytest.MonkeyPatch, kind: str, value: Any) -> None:
+    monkeypatch.setattr(wire, "MAX_VALUES", 10)
+
+    assert codec.read_protobuf(kind, codec.write_protobuf(kind, value(2)))
+    with pytest.raises(CallError):
+        codec.read_protobuf(kind, codec.write_protobuf(kind, value(4)))
+
+
+def test_protobuf_strings_that_are_not_utf_8_are_repaired() -> None:
+    assert codec.read_protobuf("TaskID", b"\x0a\x03a\xffb") == {"value": "a\ufffdb"}
+
+
 def test_bytes_that_are_not_utf_8_do_not_spoil_the_rest() -> None:
     body = json.dumps(_subscribe(name="NAME")).encode().replace(b"NAME", b"a\xffb")
 
@@ -253,3 +272,10 @@ def test_output_may_have_longer_lists_than_input() -> None:
         written = write("CommandInfo", command)
         with pytest.raises(CallError):
             read("CommandInfo", written)
+
+
+def test_a_key_that_is_not_utf_8_is_refused() -> None:
+    body = codec.write_protobuf("quota.QuotaConfig", {"role": "r", "limits": {key: {"value": 1.0} for key in "KL"}})
+
+    with pytest.raises(CallError):
+        codec.read_protobuf("quota.QuotaConfig", body.replace(b"K", b"\xff"))

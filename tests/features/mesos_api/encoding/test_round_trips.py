@@ -31,14 +31,15 @@ SCALARS: dict[str, st.SearchStrategy[Any]] = {
 @st.composite
 def messages(draw: st.DrawFn, kind: str, fields: int = 3) -> dict[str, Any]:
     """A message with all that it must have and at most `fields` more, those inside it with fewer."""
-    chosen = draw(st.lists(st.sampled_from(message(kind).fields or (None,)), max_size=fields, unique=True))
-    wanted = {field for field in (*message(kind).required, *chosen) if field is not None}
+    known = tuple(message(kind).by_name.values())
+    chosen = draw(st.lists(st.sampled_from(known or (None,)), max_size=fields, unique=True))
+    wanted = {field for field in (*(one for one in known if one.required), *chosen) if field is not None}
     return {field.name: draw(_field(field, max(fields - 1, 0))) for field in wanted}
 
 
 def _field(field: Field, fields: int) -> st.SearchStrategy[Any]:
     if field.is_map:
-        return st.dictionaries(TEXT, _value(field.entry.fields[1], fields), min_size=1, max_size=2)
+        return st.dictionaries(TEXT, _value(field, fields), min_size=1, max_size=2)
     # Protobuf knows no difference between an empty list and none.
     return st.lists(_value(field, fields), min_size=1, max_size=2) if field.repeated else _value(field, fields)
 

@@ -252,7 +252,8 @@ def test_nobody_can_call_himself_by_our_name(world: ZmqWorld, keys: Keys) -> Non
 def test_a_connection_cannot_change_its_name(world: ZmqWorld, keys: Keys) -> None:
     agent, other = world.listening(keys), world.end(keys)
     hello(world, other, agent)
-    name, other.transport.node = other.node, Node("peer:ffff")
+    link = other.transport._links[agent.node]
+    name, link.name = link.name, Node("peer:ffff")
     other.send(address(agent.node, "agent"), Ping(Term(666)))
     world.run_until(lambda: agent.transport.counters["dropped.spoofed"] == 1)
 

@@ -26,8 +26,7 @@ from local_cluster import cpu_s, local_cluster, quiet
 from tasks import throughput
 
 from mesos_actor.features.history.shell.database import WRITING
-from mesos_actor.features.history.shell.queries import answer
-from mesos_actor.features.history.shell.store import HistoryStore
+from mesos_actor.features.history.shell.store import HistoryStore, answer
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.history import DAY_US, HistoryRows, QueryHistory, ReadHistory, TaskHistory
 

@@ -133,7 +133,7 @@ def _read(cluster: Connection, query: QueryHistory, most: int, take: Callable[[S
 
 def _export(cluster: Connection, query: QueryHistory, most: int, target: str) -> None:
     from ...features.history.shell.export import exporting
-    from ...features.history.shell.queries import column_types
+    from ...features.history.shell.store import column_types
 
     sizes: list[int] = []
     with exporting(target, column_types(query)) as write:

@@ -10,9 +10,8 @@ from msgspec.structs import replace
 
 from ...actors.agent import Agent
 from ...actors.settings import AgentSettings
-from ...features.gateway.shell.agent_server import AgentServer
+from ...features.gateway.shell.agent_server import AgentServer, ExecutorCredentials, KeysOf, executor_token
 from ...features.gateway.shell.credentials import Credentials
-from ...features.gateway.shell.executor_credentials import ExecutorCredentials, KeysOf, executor_token
 from ...features.gateway.shell.fair_queue import FairQueue
 from ...features.gateway.shell.host import HostLoadPort
 from ...features.gateway.shell.socket_holders import SocketHolders

@@ -6,9 +6,29 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ...actors.actor import Context
+from ...protocol.errors import PeerError
 from ...protocol.ids import local
 from ...protocol.messages.http import Headers, HttpRequest, HttpResponse
-from .errors import CallError
+
+# -- refusals ----------------------------------------------------------------------------------------------------------
+
+MAX_TEXT_CHARS = 64 << 10
+"""Limit on an error text. Mesos echoes the whole rest of an unparsable line."""
+
+
+class CallError(PeerError):
+    """A refused request. `status` and `text` are the response's status and body."""
+
+    def __init__(self, status: int, text: str) -> None:
+        super().__init__(status, text[:MAX_TEXT_CHARS])
+        self.status = status
+        self.text = text[:MAX_TEXT_CHARS]
+
+    def __str__(self) -> str:
+        return self.text
+
+
+# -- responses ---------------------------------------------------------------------------------------------------------
 
 HTTP = local("http")
 """Address of the HTTP server's port."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
@@ -21,14 +22,13 @@ from ...protocol.messages.clients import OnBehalf
 from ...protocol.messages.http import HttpRequest
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from ...protocol.senders import Sender
-from .answers import answer
-from .errors import CallError
+from .answers import CallError, answer
 from .mirroring.mirror import Mirror
 
 MAX_ORDERS = 10_000
 """Limit on messages that await the leader's answer; further requests get 503."""
-SAY_AGAIN_US = 2 * SECOND_US
-PATIENCE_US = 60 * SECOND_US
+RETRY_US = 2 * SECOND_US
+TIMEOUT_US = 60 * SECOND_US
 """Timeout of an order, after which the client gets 503."""
 STATUSES = {"unauthorized": 403, "conflict": 409, "full": 503, "unavailable": 503}
 """HTTP status for each refusal reason; the default is 400."""
@@ -39,18 +39,15 @@ def status_of(reason: str) -> int:
     return STATUSES.get(reason, 400)
 
 
-class _Order:
+class _Order(Struct, eq=False):
     """One request, which may need several messages."""
 
-    __slots__ = ("deadline_us", "problem", "request", "status_of", "success", "waiting")
-
-    def __init__(self, request: HttpRequest, deadline_us: int, success: int, status_of: Callable[[str], int]) -> None:
-        self.success = success
-        self.status_of = status_of
-        self.request = request
-        self.deadline_us = deadline_us
-        self.waiting: dict[OperationId, Message] = {}
-        self.problem: tuple[int, str] | None = None
+    request: HttpRequest
+    deadline_us: int
+    success: int
+    status_of: Callable[[str], int]
+    waiting: dict[OperationId, Message] = {}
+    problem: tuple[int, str] | None = None
 
 
 class Orders:
@@ -61,7 +58,7 @@ class Orders:
         self._leader = leader
         self._orders: dict[OperationId, _Order] = {}
 
-    def give(
+    def submit(
         self,
         ctx: Context,
         request: HttpRequest,
@@ -93,8 +90,8 @@ class Orders:
         if access.is_full_for(request.principal, len(self._orders) + len(messages) - 1, MAX_ORDERS, owners):
             raise CallError(503, f"{len(self._orders)} orders wait for the leading master; try again later")
         if not self._orders:  # restarting a running timer would postpone the retries of earlier orders
-            ctx.set_timer("orders", SAY_AGAIN_US)
-        order = _Order(replace(request, body=b"", headers={}), ctx.now_us + PATIENCE_US, success, status_of)
+            ctx.set_timer("orders", RETRY_US)
+        order = _Order(replace(request, body=b"", headers={}), ctx.now_us + TIMEOUT_US, success, status_of)
         for message in messages:
             operation_id = OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
             own = replace(message, operation_id=operation_id)
@@ -105,25 +102,25 @@ class Orders:
         if not messages:
             answer(ctx, request, 200, "")
             return
-        self._say(ctx, order)
+        self._send(ctx, order)
 
-    def _say(self, ctx: Context, order: _Order) -> None:
+    def _send(self, ctx: Context, order: _Order) -> None:
         leader = self._leader()
         for message in order.waiting.values() if leader else ():
             ctx.send(leader, message)
 
     @timer("orders")
-    def say_again(self, ctx: Context, _rest: str) -> None:
+    def retry(self, ctx: Context, _rest: str) -> None:
         """Resend pending orders to the current leader, and fail those that timed out."""
         for order in dict.fromkeys(self._orders.values()):
             if ctx.now_us < order.deadline_us:
-                self._say(ctx, order)
+                self._send(ctx, order)
                 continue
             text = "No leading master has answered; whether it was done is not known"
             for operation_id in list(order.waiting):
                 self._done(ctx, operation_id, (503, text))
         if self._orders:
-            ctx.set_timer("orders", SAY_AGAIN_US)
+            ctx.set_timer("orders", RETRY_US)
 
     @handles(OperationResult, sender=Sender.ASKED)
     def on_result(self, ctx: Context, _sender: Address, message: OperationResult) -> None:

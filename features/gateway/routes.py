@@ -11,8 +11,7 @@ from msgspec.structs import replace
 
 from ...actors.actor import Context
 from ...protocol.messages.http import HttpRequest
-from .answers import STATUS_TEXTS, answer, only_reading, refuse
-from .errors import CallError
+from .answers import STATUS_TEXTS, CallError, answer, only_reading, refuse
 
 Handler = Callable[[Context, HttpRequest], None]
 

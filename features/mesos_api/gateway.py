@@ -20,13 +20,11 @@ from ...protocol.resources.bundle import Attributes
 from ...protocol.senders import Sender
 from ..gateway import routes
 from ..gateway.mirroring.feed import Feed
-from ..gateway.mirroring.mirror import Mirror
-from ..gateway.mirroring.mirror_events import Event
+from ..gateway.mirroring.mirror import Event, Mirror
 from ..gateway.orders import Orders
 from ..page.polls import Polls
 from ..page.server import Page
-from .master.endpoint_orders import EndpointOrders
-from .master.endpoints import Endpoints
+from .master.endpoints import EndpointOrders, Endpoints
 from .master.event_streams import EventStreams
 from .master.facts import MEASURE_TERM, Facts
 from .master.operator_api import OperatorApi

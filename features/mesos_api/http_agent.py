@@ -16,8 +16,7 @@ from ...protocol.messages.agent_api import HttpDrained
 from ...protocol.messages.http import HttpGone, HttpRequest
 from ...protocol.ownership import EXECUTOR_PRINCIPAL
 from ...protocol.senders import Sender
-from ..gateway.answers import STATUS_TEXTS
-from ..gateway.errors import CallError
+from ..gateway.answers import STATUS_TEXTS, CallError
 from ..gateway.routes import Route, dispatch
 from ..history.accountant import Accountant
 from .agent.endpoints import AgentEndpoints

@@ -1,8 +1,8 @@
 """The server of the web page: a part of a gateway, or the whole actor of `mesos-actor page`.
 
-    the leader ─▶ feed ─▶ mirror ─▶ tiles, usage ─┐
+    the leader ─▶ feed ─▶ mirror ─▶ tiles ────────┐
     the leader ─▶ polls (problems, events) ───────┼─▶ views ─▶ streams ─▶ server-sent events ─▶ shell/static
-    agents ─▶ output ─────────────────────────────┘
+    agents (task output) ─────────────────────────┘
     a button ─▶ actions ─▶ the gateway's orders ─▶ the leader
 
 Read `server` first. A browser gets a tile for every host, but only the rows of the view that it shows. All pages share

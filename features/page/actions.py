@@ -19,8 +19,7 @@ from ...protocol.messages.clients import Instruct, KillByOperator, Order
 from ...protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from ...protocol.messages.http import HttpRequest
 from ...protocol.messages.scheduler import Teardown
-from ..gateway.answers import JSON, WrongMethod
-from ..gateway.errors import CallError
+from ..gateway.answers import JSON, CallError, WrongMethod
 from ..gateway.mirroring.mirror import Mirror
 from ..gateway.orders import Orders, status_of
 
@@ -85,7 +84,7 @@ class Actions:
         action = _parsed(request.body)
         if action.do == "rollback":
             self._check_version(action)
-        self._orders.give(ctx, request, [order_of(action)], status_of=partial(self._status_of, action))
+        self._orders.submit(ctx, request, [order_of(action)], status_of=partial(self._status_of, action))
 
     def _status_of(self, action: Action, reason: str) -> int:
         """The leader says `unavailable` of every scheduler that it cannot reach, whether or not the job exists."""

@@ -8,9 +8,8 @@ from typing import Any
 
 from ...protocol.messages.events import ROLE_EVENT_KINDS
 from .polls import Polls
-from .sight import Sight
-from .tiles import Tiles
-from .usage import Usage
+from .tiles import Tiles, Usage
+from .visibility import Visibility
 
 Row = dict[str, Any]
 Parts = dict[str, Any]
@@ -25,7 +24,7 @@ DEFAULT_ROWS, MAX_ROWS = 200, 5_000
 class Scene:
     """The input of one view. The view adds the rows that it looks at to `scanned`, which paces it."""
 
-    sight: Sight
+    visibility: Visibility
     tiles: Tiles
     usage: Usage
     polls: Polls
@@ -35,9 +34,9 @@ class Scene:
     def visible(self, rows: list[Row]) -> Iterator[Row]:
         """Yield the problems or events that name no framework, or one that may be seen."""
         self.scanned += len(rows)
-        if self.sight.key:  # not all roles are visible
+        if self.visibility.key:  # not all roles are visible
             rows = [row for row in rows if row.get("kind") not in ROLE_EVENT_KINDS]
-        return (row for row in rows if not row.get("framework_id") or self.sight.sees(row["framework_id"]))
+        return (row for row in rows if not row.get("framework_id") or self.visibility.sees(row["framework_id"]))
 
 
 def number(query: Query, name: str, default: int, most: int) -> int:

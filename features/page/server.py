@@ -13,30 +13,30 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import timer
-from ...protocol.ids import Address
-from ...protocol.messages.containers import FileData
+from ...protocol.ids import Address, OperationId
+from ...protocol.messages.containers import FileData, ReadFile
 from ...protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
 from ...protocol.messages.scheduler import Refused
+from ...protocol.messages.watching import TaskRow
 from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL
 from ..gateway import routes
-from ..gateway.answers import HTTP, JSON, WrongMethod, answer
-from ..gateway.errors import CallError
+from ..gateway.answers import HTTP, JSON, CallError, WrongMethod, answer
 from ..gateway.mirroring.feed import Feed
 from ..gateway.orders import Orders
 from .actions import Actions
-from .budget import Budget
-from .output import OutputReader
 from .polls import PREFIX, Polls
 from .scene import Parts, Scene
-from .sight import Sight
-from .tiles import Tiles
-from .usage import SAMPLE_US, Usage
+from .tiles import SAMPLE_US, Tiles, Usage
 from .views import VIEWS, summary
+from .visibility import Visibility
 
 TICK_US = 250_000
 """Interval at which changed hosts are sent."""
@@ -246,11 +246,11 @@ class Page:
             if chunks:
                 ctx.send(HTTP, HttpChunks(exchange, tuple(chunks)))
 
-    def _sight(self, stream: _Stream) -> Sight:
-        return Sight(self._feed.mirror.state, stream.principal)
+    def _visibility(self, stream: _Stream) -> Visibility:
+        return Visibility(self._feed.mirror.state, stream.principal)
 
     def _keys(self, stream: _Stream) -> tuple[ViewKey, ViewKey]:
-        who = self._sight(stream).key
+        who = self._visibility(stream).key
         return (who, ()), (who, tuple(sorted(stream.query.items())))
 
     def _build(self, ctx: Context) -> None:
@@ -273,7 +273,7 @@ class Page:
             kept_bytes += built.size_bytes
 
     def _rebuild(self, ctx: Context, built: _Built, payer: _Stream, is_view: bool) -> None:
-        scene = Scene(self._sight(payer), self._tiles, self._usage, self.polls, ctx.now_us)
+        scene = Scene(self._visibility(payer), self._tiles, self._usage, self.polls, ctx.now_us)
         parts = _view(ctx, scene, payer.query) if is_view else summary(scene)
         built.parts = {name: _Part(name, part) for name, part in parts.items()}
         built.task_number = (parts.get("view", {}).get("task") or {}).get("number", -1)
@@ -293,15 +293,15 @@ class Page:
 
     def _news(self, ctx: Context, exchange: int, stream: _Stream, hosts: dict[tuple[str, str], bytes]) -> list[bytes]:
         """Return the events that the stream lacks. `hosts` shares the encoded tiles among the streams of one tick."""
-        sight, chunks = self._sight(stream), []
-        cursor = self._tiles.cursor(sight)
+        visibility, chunks = self._visibility(stream), []
+        cursor = self._tiles.cursor(visibility)
         if stream.cursor != cursor:
-            if (sight.key, stream.cursor) not in hosts and self._budget.allows(stream.principal, ctx.now_us):
-                data, count = self._tiles.since(stream.cursor, sight)
-                hosts[sight.key, stream.cursor] = event("hosts", data)
-                self._budget.spend(stream.principal, count * (ROWS_PER_TILE if sight.key else 1), ctx.now_us)
-            if (sight.key, stream.cursor) in hosts:
-                chunks.append(hosts[sight.key, stream.cursor])
+            if (visibility.key, stream.cursor) not in hosts and self._budget.allows(stream.principal, ctx.now_us):
+                data, count = self._tiles.since(stream.cursor, visibility)
+                hosts[visibility.key, stream.cursor] = event("hosts", data)
+                self._budget.spend(stream.principal, count * (ROWS_PER_TILE if visibility.key else 1), ctx.now_us)
+            if (visibility.key, stream.cursor) in hosts:
+                chunks.append(hosts[visibility.key, stream.cursor])
                 stream.cursor = cursor
         rights = {"rights": _Part("rights", self._actions.rights(stream.principal))}
         for parts in (rights, *(self._built[key].parts for key in self._keys(stream))):
@@ -309,11 +309,11 @@ class Page:
                 if stream.sent.get(name) != part.digest:
                     stream.sent[name] = part.digest
                     chunks.append(part.event)
-        task = sight.state.tasks.get(self._built[self._keys(stream)[1]].task_number)
+        task = visibility.state.tasks.get(self._built[self._keys(stream)[1]].task_number)
         # A new leader numbers the tasks anew, so the number of the last view can be another task's.
         if task is not None and (task.framework_id, task.task_id) == (stream.query["id"], stream.query["task"]):
             stream.output = stream.output or OutputReader(f"{PREFIX}{exchange}")
-            if notice := stream.output.ask(ctx, sight, task):
+            if notice := stream.output.ask(ctx, visibility, task):
                 chunks.append(event("output", msgspec.json.encode(notice)))
         return chunks
 
@@ -325,3 +325,115 @@ def _view(ctx: Context, scene: Scene, query: dict[str, str]) -> Parts:
     except Exception as error:  # noqa: BLE001
         ctx.warn("page_view_failed", view=query["view"], kind=type(error).__name__, text=str(error))
         return {"view": {"failure": "This view has failed. The log of the page's server has the reason."}}
+
+
+# -- following a task's output, by reading it from the agent -----------------------------------------------------------
+
+READ_BYTES = 64 << 10
+"""The size of a read, and so of the end of each file that a page gets first."""
+MAX_LAG_BYTES = 4 * READ_BYTES
+"""A reader that is further behind skips to the end."""
+READ_US, TIMEOUT_US = SECOND_US // 2, 5 * SECOND_US
+
+
+@dataclass(slots=True)
+class _File:
+    offset_bytes: int = -READ_BYTES
+    asked: str = ""
+    """The id of the read that is under way."""
+    asked_us: int = 0
+    is_last: bool = False
+    """Whether the task had ended when that read was sent."""
+    is_over: bool = False
+
+
+class OutputReader:
+    """Makes the data of `output` events: `file` with `text` (a character for each byte), `skipped_bytes` and `end`; or
+    a `notice`, which replaces the previous one. `name` begins the ids of its reads."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._files: dict[str, _File] = {}
+        self._container = ""
+        self._agent = Address("")
+        self._notice = ""
+
+    def ask(self, ctx: Context, visibility: Visibility, task: TaskRow) -> dict[str, Any] | None:
+        """Send the reads that are due. Returns a notice if there is a new one. The right is checked for each read."""
+        if self._container != task.container_id:  # a framework may use a task's id again
+            self._container, self._files = task.container_id, {"stdout": _File(), "stderr": _File()}
+        self._agent = Address(visibility.state.address_of(task))
+        info = visibility.state.frameworks[task.framework_id].row.info
+        if not visibility.state.access.may_read_sandboxes(
+            visibility.principal, replace(info, roles=(*info.roles, task.role))
+        ):
+            return self._tell("Only the task's owner, its team and operators may read its output.")
+        if not (task.container_id and self._agent):
+            return self._tell("The task has no sandbox." if task.state in TERMINAL else "The task has not started yet.")
+        is_late = False
+        for path, file in self._files.items():
+            if file.is_over or ctx.now_us - file.asked_us < (TIMEOUT_US if file.asked else READ_US):
+                continue
+            is_late |= bool(file.asked)
+            file.asked, file.asked_us = f"{self._name}-{path}-{ctx.now_us}", ctx.now_us
+            file.is_last = task.state in TERMINAL
+            where = (task.container_id, task.framework_id, path, file.offset_bytes, READ_BYTES)
+            ctx.send(self._agent, ReadFile(*where, OperationId(file.asked)))
+        return self._tell("The task's agent does not answer; trying again.") if is_late else None
+
+    def take(self, sender: Address, answer: FileData) -> dict[str, Any] | None:
+        """Return the event for an agent's answer, or None if it has no news."""
+        path = next((path for path, file in self._files.items() if file.asked == answer.operation_id), None)
+        if path is None or sender != self._agent:
+            return None
+        file = self._files[path]
+        file.asked = ""
+        if answer.error:
+            file.is_over = file.is_last
+            return self._tell(f"The output cannot be read: {answer.error}")
+        skipped_bytes = max(0, answer.offset_bytes - max(0, file.offset_bytes))
+        file.offset_bytes = end_bytes = answer.offset_bytes + len(answer.data)
+        is_truncated = end_bytes > answer.size_bytes
+        data = answer.data
+        if is_truncated or answer.size_bytes - end_bytes > MAX_LAG_BYTES:
+            file.offset_bytes = max(0, answer.size_bytes - READ_BYTES)
+        file.is_over = file.is_last and end_bytes == answer.size_bytes
+        if not (data or file.is_over or self._notice):
+            return None
+        self._notice = ""
+        if not is_truncated and file.offset_bytes > end_bytes:
+            skipped_bytes, data = skipped_bytes + file.offset_bytes - answer.offset_bytes, b""
+        return {"file": path, "text": data.decode("latin-1"), "skipped_bytes": skipped_bytes, "end": file.is_over}
+
+    def _tell(self, notice: str) -> dict[str, Any] | None:
+        is_new, self._notice = notice != self._notice, notice
+        return {"notice": notice} if is_new else None
+
+
+# -- the limit on the work that pages cause ----------------------------------------------------------------------------
+
+ROWS_PER_S = 200_000
+"""Rows that all pages together may scan on average. A row takes about a microsecond."""
+BURST_US = 10 * SECOND_US
+"""The unused rows of this much time can be spent at once."""
+SHARE = 2
+"""One principal gets one in this many of the rows."""
+
+
+class Budget:
+    """Token buckets, kept as the time at which each will be full again."""
+
+    def __init__(self) -> None:
+        self._full_us = 0
+        self._own_full_us: dict[str, int] = {}
+
+    def allows(self, principal: str, now_us: int) -> bool:
+        """Whether work for `principal` may begin now."""
+        return max(self._full_us, self._own_full_us.get(principal, 0)) < now_us + BURST_US
+
+    def spend(self, principal: str, rows: int, now_us: int) -> None:
+        """Count work that was done."""
+        cost_us = rows * SECOND_US // ROWS_PER_S
+        self._full_us = max(self._full_us, now_us) + cost_us
+        self._own_full_us = {name: full_us for name, full_us in self._own_full_us.items() if full_us > now_us}
+        self._own_full_us[principal] = self._own_full_us.get(principal, now_us) + SHARE * cost_us

@@ -6,18 +6,22 @@ The mirror clears an agent's `made` when the agent changes, so a refresh recompu
 from __future__ import annotations
 
 import hashlib
+from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
+from ...actors.actor import SECOND_US
 from ...protocol.ids import AgentId, id_number
 from ...protocol.messages.watching import HIDDEN, AgentRow
 from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.task_state import TERMINAL
 from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
-from .sight import OTHERS, Sight
+from .visibility import OTHERS, Visibility
+
+# -- tiles -------------------------------------------------------------------------------------------------------------
 
 KINDS = ("cpus", "mem", "gpus")
 """The resources that tiles and charts show."""
@@ -67,11 +71,11 @@ def amounts(load: Load) -> list[float]:
     return [one // MILLI if one % MILLI == 0 else one / MILLI for one in load[:3]]
 
 
-def by_role(loads: Iterable[tuple[str, Load]], sight: Sight) -> dict[str, Load]:
+def by_role(loads: Iterable[tuple[str, Load]], visibility: Visibility) -> dict[str, Load]:
     """Sum loads by the role under which they may be shown."""
     sums: dict[str, Load] = {}
     for role, load in loads:
-        shown = sight.role(role)
+        shown = visibility.role(role)
         if shown in sums:
             add(sums, shown, load)
         else:
@@ -148,21 +152,21 @@ class Tiles:
         loads = [load for state, load in self.capacity.items() if state != "unreachable"]
         return [sum(load[index] for load in loads) for index in range(4)]
 
-    def cursor(self, sight: Sight) -> str:
-        """Names the present tiles as `sight` shows them."""
-        who = sight.key and hashlib.blake2b(sight.key.encode(), digest_size=6).hexdigest()
+    def cursor(self, visibility: Visibility) -> str:
+        """Names the present tiles as `visibility` shows them."""
+        who = visibility.key and hashlib.blake2b(visibility.key.encode(), digest_size=6).hexdigest()
         return f"{self._epoch}{who}.{self._version}"
 
-    def since(self, cursor: str, sight: Sight) -> tuple[bytes, int]:
+    def since(self, cursor: str, visibility: Visibility) -> tuple[bytes, int]:
         """Encode and count the tiles that changed since `cursor`; all, with `whole` set, if the cursor does not fit.
 
         A tile is `[number, host name, state, attributes, capacity, tasks, [[role, *KINDS], …]]`.
         """
-        now = self.cursor(sight)
+        now = self.cursor(visibility)
         epoch, _, version = cursor.partition(".")
         whole = epoch != now.partition(".")[0] or not (version.isascii() and version.isdigit())
         after = 0 if whole else int(version)
-        rows = [_encoded(tile, sight) for tile in self.tiles.values() if tile.version > after]
+        rows = [_encoded(tile, visibility) for tile in self.tiles.values() if tile.version > after]
         return msgspec.json.encode({"cursor": now, "whole": whole, "rows": rows}), len(rows)
 
 
@@ -184,10 +188,10 @@ def _loads(agent: MirroredAgent) -> dict[tuple[str, str], Load]:
     return loads
 
 
-def _encoded(tile: Tile, sight: Sight) -> Any:
-    if sight.key in tile.encoded:
-        return tile.encoded[sight.key]
-    info, roles = tile.row.info, by_role(((role, load) for (_, role), load in tile.loads.items()), sight)
+def _encoded(tile: Tile, visibility: Visibility) -> Any:
+    if visibility.key in tile.encoded:
+        return tile.encoded[visibility.key]
+    info, roles = tile.row.info, by_role(((role, load) for (_, role), load in tile.loads.items()), visibility)
     row = (
         id_number(tile.row.agent_id),
         info.hostname,
@@ -197,6 +201,86 @@ def _encoded(tile: Tile, sight: Sight) -> Any:
         sum(load[3] for load in roles.values()),
         [(role, *amounts(load)) for role, load in sorted(roles.items())],
     )
-    if not sight.key:
-        tile.encoded[sight.key] = msgspec.Raw(msgspec.json.encode(row))
+    if not visibility.key:
+        tile.encoded[visibility.key] = msgspec.Raw(msgspec.json.encode(row))
     return row
+
+
+# -- use by role: every 10 s for an hour, and every 5 minutes for a day ------------------------------------------------
+
+SAMPLE_US, COARSE_US = 10 * SECOND_US, 300 * SECOND_US
+HOUR_SAMPLES, DAY_SAMPLES = 360, 288
+MAX_ROLES = 100
+"""Roles in one sample; the smaller ones are summed under OTHERS."""
+
+
+class Sample(NamedTuple):
+    """The use at one time."""
+
+    time_us: int
+    roles: dict[str, Load]
+
+
+class Usage:
+    """The samples. The time before the first is reconstructed from the tasks that the leader remembers."""
+
+    def __init__(self) -> None:
+        self.hour: deque[Sample] = deque(maxlen=HOUR_SAMPLES)
+        self.day: deque[Sample] = deque(maxlen=DAY_SAMPLES)
+        self.measured_since_us = 0
+
+    def sample(self, now_us: int, state: MirroredState, tiles: Tiles) -> None:
+        """Record the present use."""
+        if not self.measured_since_us:
+            self.measured_since_us = now_us
+            self.hour.extend(_reconstructed(state, now_us))
+            self.day.extend(list(self.hour)[:: COARSE_US // SAMPLE_US])
+        self.hour.append(Sample(now_us, _largest(tiles.roles)))
+        if not self.day or now_us - self.day[-1].time_us >= COARSE_US:
+            self.day.append(self.hour[-1])
+
+    def series(self, visibility: Visibility, kind: int, of_day: bool) -> dict[str, Any]:
+        """Return `times` in seconds, and for each role its amounts of the resource `KINDS[kind]` at these times."""
+        samples = self.day if of_day else self.hour
+        roles: dict[str, list[float]] = {}
+        for index, sample in enumerate(samples):
+            for role, load in by_role(sample.roles.items(), visibility).items():
+                if load[kind]:
+                    shown = role if role in roles or len(roles) < MAX_ROLES else OTHERS
+                    if shown not in roles:
+                        roles[shown] = [0] * len(samples)
+                    roles[shown][index] += load[kind] / MILLI
+        times = [sample.time_us // SECOND_US for sample in samples]
+        return {"times": times, "roles": roles, "measured_since_us": self.measured_since_us}
+
+
+def _largest(roles: dict[str, Load]) -> dict[str, Load]:
+    if len(roles) <= MAX_ROLES:
+        return dict(roles)
+    kept: dict[str, Load] = {}
+    for rank, (role, load) in enumerate(sorted(roles.items(), key=lambda pair: pair[1], reverse=True)):
+        add(kept, role if rank < MAX_ROLES else OTHERS, load)
+    return kept
+
+
+def _reconstructed(state: MirroredState, now_us: int) -> list[Sample]:
+    """Samples of the last hour from the launch and end times of the known tasks. Forgotten tasks are missing."""
+    start_us = now_us - HOUR_SAMPLES * SAMPLE_US
+    steps: list[dict[str, Load]] = [{} for _ in range(HOUR_SAMPLES + 1)]
+
+    def step_at(time_us: int) -> dict[str, Load]:
+        return steps[min(HOUR_SAMPLES, max(0, -((start_us - time_us) // SAMPLE_US)))]
+
+    for task in state.tasks.values():
+        load = load_of(task.resources)
+        add(step_at(task.history[0][0]), task.role, load)
+        if task.place:
+            add(step_at(task.history[-1][0]), task.role, load, -1)
+    samples: list[Sample] = []
+    roles: dict[str, Load] = {}
+    for index, step in enumerate(steps[:-1]):
+        for role, load in step.items():
+            add(roles, role, load)
+        if roles or samples:
+            samples.append(Sample(start_us + index * SAMPLE_US, _largest(roles)))
+    return samples

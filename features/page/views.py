@@ -6,26 +6,452 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from heapq import nlargest
+from itertools import chain, islice
+from typing import Any
 
 from msgspec.structs import asdict
 
 from ...actors.access.client_changes import restricted_agent
 from ...actors.actor import SECOND_US
-from ...protocol.ids import AgentId, FrameworkId, Role, id_number, node_of
+from ...actors.constraints import site_of
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
 from ...protocol.messages.progress import Pending
-from ...protocol.resources.bundle import MILLI
-from ...protocol.task_state import TERMINAL
+from ...protocol.messages.values import Offer
+from ...protocol.messages.watching import TaskRow
+from ...protocol.resources.bundle import MILLI, Resources, total
+from ...protocol.task_state import TERMINAL, TaskState
 from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from . import task_views
-from .funnel import MAX_SCANNED, funnel
+from ..jobs.scoring import Placement
 from .polls import STALE_US
 from .scene import MAX_ROWS, Parts, Query, Row, Scene, limit_of, number
-from .sight import OTHERS
-from .stories import Event, Step, Story, stories
-from .task_views import kind_of, matching, task_list, task_row, tasks_of
-from .tiles import KINDS, Load, add, amounts, by_role, host_state
+from .tiles import KINDS, Load, add, amounts, by_role, host_state, load_of
+from .visibility import OTHERS, Visibility
+
+# -- tasks -------------------------------------------------------------------------------------------------------------
+
+MAX_MESSAGE_CHARS = 300
+MAX_WORDS = 8
+"""Words of a filter that are applied."""
+_WORDS = dict.fromkeys(TaskState, "lost") | {
+    TaskState.STAGING: "starting",
+    TaskState.STARTING: "starting",
+    TaskState.RUNNING: "running",
+    TaskState.KILLING: "stopping",
+    TaskState.FINISHED: "finished",
+    TaskState.FAILED: "failed",
+    TaskState.ERROR: "failed",
+    TaskState.KILLED: "killed",
+    TaskState.UNREACHABLE: "unreachable",
+}
+MAX_FAILED_FIRST = 5
+"""The newest failed tasks, which a list shows before the running ones."""
+
+Test = Callable[[TaskRow], bool]
+
+
+def state_of(task: TaskRow) -> str:
+    """The task's state in a word. A running task that fails its checks is `unhealthy`."""
+    return "unhealthy" if task.healthy is False and task.state is TaskState.RUNNING else _WORDS[task.state]
+
+
+def kind_of(framework: MirroredFramework) -> str:
+    kind = framework.row.info.labels.get("mesos-actor/kind", "")
+    return kind if kind in ("service", "batch", "cron") else "framework"
+
+
+def tasks_of(framework: MirroredFramework) -> Iterable[TaskRow]:
+    return chain(framework.ended.values(), framework.unreachable.values(), framework.tasks.values())
+
+
+def task_row(visibility: Visibility, task: TaskRow) -> Row:
+    since_us, _, reason, message = task.history[-1]
+    state = state_of(task)
+    return {
+        "number": task.number,
+        "task_id": task.task_id,
+        "framework_id": task.framework_id,
+        "framework": visibility.name_of(task.framework_id),
+        "agent_id": task.agent_id,
+        "host": visibility.host_of(task.agent_id),
+        "role": task.role,
+        "state": state,
+        "since_us": since_us,
+        "message": "" if state in ("running", "finished") else (message or reason)[:MAX_MESSAGE_CHARS],
+        "resources": amounts(load_of(task.resources)),
+    }
+
+
+def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> Row:
+    """Return the `total`, and as `rows` the unhealthy tasks, the latest failures, the live tasks and the ended ones."""
+    scene.scanned += len(tasks) // 2
+
+    def newest(count: int, some: Iterable[TaskRow]) -> list[TaskRow]:
+        return nlargest(count, some, key=lambda task: task.history[-1][0])
+
+    live, ended = [one for one in tasks if not one.place], [one for one in tasks if one.place]
+    wrong = [one for one in live if one.healthy is False] + [one for one in ended if one.place == "unreachable"]
+    failed = newest(MAX_FAILED_FIRST, (one for one in ended if _WORDS[one.state] == "failed"))
+    rest = newest(limit, ended) if len(live) < limit else ()
+    shown = {task.number: task for task in chain(wrong[:limit], failed, live[:limit], rest)}
+    return {"total": len(tasks), "rows": [task_row(scene.visibility, task) for task in list(shown.values())[:limit]]}
+
+
+def matching(scene: Scene, text: str) -> list[TaskRow]:
+    """Return the visible tasks that match all words of a filter: `state:`, `host:`, `role:`, `of:` (a framework) and
+    `has:` (a resource) with a value, or a part of the task's id, framework, role or host."""
+    found = [task for framework in scene.visibility.frameworks() for task in tasks_of(framework)]
+    scene.scanned += len(found) // 4
+    for word in text.lower().split()[:MAX_WORDS]:
+        scene.scanned += len(found) + len(scene.visibility.state.frameworks) + len(scene.visibility.state.agents) // 4
+        found = list(filter(_test(scene.visibility, word), found))
+    return found
+
+
+def _test(visibility: Visibility, word: str) -> Test:
+    name, _, value = word.partition(":")
+    names = {one.row.framework_id: one.row.info.name.lower() for one in visibility.frameworks()}
+    hosts = {agent_id: one.row.info.hostname.lower() for agent_id, one in visibility.state.agents.items()}
+    if name == "state":
+        return lambda task: state_of(task).startswith(value)
+    if name == "host":
+        return lambda task: hosts.get(task.agent_id) == value
+    if name == "role":
+        return lambda task: task.role.lower().startswith(value)
+    if name == "of":
+        return lambda task: value in (names[task.framework_id], task.framework_id)
+    if name == "has":
+        return lambda task: task.state not in TERMINAL and task.resources.scalar(value) > 0
+    named = {key for key, text in chain(names.items(), hosts.items()) if word in text}
+    return lambda task: (
+        task.framework_id in named or task.agent_id in named or word in task.task_id.lower() or word in task.role
+    )
+
+
+def tasks(scene: Scene, query: Query) -> Parts:
+    """The tasks that match the filter `q`."""
+    return {"view": {"tasks": task_list(scene, matching(scene, query.get("q", "")), limit_of(query))}}
+
+
+def _find_task(visibility: Visibility, query: Query) -> TaskRow | None:
+    """Return the newest visible task with the id `task` in the framework `id`."""
+    framework = visibility.state.frameworks.get(FrameworkId(query.get("id", "")))
+    if framework is None or not visibility.sees(framework.row.framework_id):
+        return None
+    task_id = query.get("task")
+    return max((one for one in tasks_of(framework) if one.task_id == task_id), key=lambda t: t.number, default=None)
+
+
+def task(scene: Scene, query: Query) -> Parts:
+    """One task. For a failed one, `blame` compares its host with the others."""
+    found = _find_task(scene.visibility, query)
+    if found is None:
+        return {"view": {"task": None}}
+    framework = scene.visibility.state.frameworks[found.framework_id]
+    scene.scanned += (len(framework.tasks) + len(framework.ended)) // 2
+    row = task_row(scene.visibility, found) | {
+        "name": found.name,
+        "kind": kind_of(framework),
+        "principal": framework.row.info.principal,
+        "labels": found.labels,
+        "all_resources": str(found.resources),
+        "history": found.history,
+        "blame": _blame(scene.visibility, framework, found) if state_of(found) == "failed" else "",
+    }
+    return {"view": {"task": row}}
+
+
+def _blame(visibility: Visibility, framework: MirroredFramework, failed: TaskRow) -> str:
+    """Say whether the host or the work is the likelier cause, from the framework's other tasks."""
+    counts = {(here, state): 0 for here in (True, False) for state in ("failed", "worked")}
+    for one in tasks_of(framework):
+        state = state_of(one)
+        if state in ("failed", "running", "finished"):
+            counts[one.agent_id == failed.agent_id, "failed" if state == "failed" else "worked"] += 1
+    here, host = counts[True, "failed"], visibility.host_of(failed.agent_id)
+    text = (
+        f"Of this framework's known tasks, {here:,} failed and {counts[True, 'worked']:,} worked on {host}; "
+        f"{counts[False, 'failed']:,} failed and {counts[False, 'worked']:,} worked on other hosts."
+    )
+    if counts[False, "failed"] >= here or (counts[False, "failed"] and not counts[False, "worked"]):
+        return f"The work fails on other hosts too. {text}"
+    if here > 1 and not counts[True, "worked"] and counts[False, "worked"] and not counts[False, "failed"]:
+        return f"The host is the likely cause. {text}"
+    return text
+
+
+# -- stories: an event, and below it what followed from it -------------------------------------------------------------
+# The journal does not link its events. The links follow from how the leader works: an agent's tasks are lost because
+# the agent is, and agents register again because a leader was elected. Events of one kind in a story are counted
+# together.
+
+Event = dict[str, Any]
+
+ELECTION_US = 60 * SECOND_US
+"""Agents and frameworks that register within this time after an election do so because of it."""
+TOGETHER_US = 5 * SECOND_US
+"""Hosts to which the same happens within this time share a story."""
+QUIET_US = 600 * SECOND_US
+"""A story about a framework, or a host's story after its last step, takes events until it is quiet for this long."""
+_OPENS = {
+    *("agent-disconnected", "agent-unreachable", "agent-gone", "agent-not-ready"),
+    *("agent-cordoned", "agent-draining", "agent-quarantined"),
+}
+_CLOSES = {"agent-reconnected", "agent-ready", "agent-uncordoned", "agent-released"}
+_FOLLOWS = {
+    "agent-reconnected": ("agent-disconnected", "agent-unreachable"),
+    "agent-unreachable": ("agent-disconnected",),
+    "agent-gone": ("agent-disconnected", "agent-unreachable"),
+    "agent-ready": ("agent-not-ready",),
+    "agent-drained": ("agent-draining",),
+    "agent-uncordoned": ("agent-cordoned", "agent-draining"),
+    "agent-released": ("agent-quarantined",),
+    "task-lost": ("agent-gone", "agent-unreachable", "agent-disconnected"),
+    "task-killed": ("agent-draining",),
+    "task-failed": ("agent-not-ready",),
+}
+"""Kind of event -> the kinds of events on the same host that explain it."""
+_OF_FRAMEWORK = {
+    "task-failed": ("task-failed", "service-changed"),
+    "task-refused": ("task-refused", "task-failed", "service-changed"),
+    "task-lost": ("task-lost",),
+    "task-killed": ("service-changed", "task-failed", "framework-removed", "task-killed"),
+    "task-preempted": ("task-preempted",),
+    "agent-withheld": ("task-failed", "service-changed"),
+    "framework-subscribed": ("framework-disconnected",),
+    "framework-removed": ("framework-disconnected", "task-failed", "task-killed"),
+}
+"""Kind of event -> the kinds that begin a story of the same framework to which it belongs."""
+_ROUTINE = {"framework-subscribed", "framework-removed", "task-killed"}
+
+
+@dataclass(slots=True)
+class Step:
+    """Events of one kind in a story."""
+
+    first: Event
+    last: Event
+    count: int = 1
+
+
+@dataclass(slots=True)
+class Story:
+    """The first step is the cause. `events` has all events in order."""
+
+    steps: dict[str, Step] = field(default_factory=dict)
+    events: list[Event] = field(default_factory=list)
+
+    def add(self, event: Event) -> None:
+        self.events.append(event)
+        if (step := self.steps.get(event["kind"])) is None:
+            self.steps[event["kind"]] = Step(event, event)
+        else:
+            step.last, step.count = event, step.count + 1
+
+    @property
+    def last_us(self) -> int:
+        return int(self.events[-1]["time_us"])
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether it is only work that began, or ended as it should."""
+        return _ROUTINE.issuperset(self.steps) and not any(one["cause"].startswith("failed") for one in self.events)
+
+
+class _Teller:
+    def __init__(self) -> None:
+        self.stories: list[Story] = []
+        #: agent -> kind of the event that still affects it -> that event's story
+        self._of_agent: dict[str, dict[str, Story]] = {}
+        #: (framework or nothing, kind of the first event) -> the latest such story
+        self._latest: dict[tuple[str, str], Story] = {}
+
+    def add(self, event: Event) -> None:
+        kind, agent_id = event["kind"], event["agent_id"]
+        story = self._story_of(event)
+        if story is None:
+            story = self._latest[event["framework_id"], kind] = Story()
+            self.stories.append(story)
+        story.add(event)
+        if kind in _OPENS:
+            self._of_agent.setdefault(agent_id, {})[kind] = story
+        elif kind in _CLOSES:
+            for opened in _FOLLOWS[kind]:
+                self._of_agent.get(agent_id, {}).pop(opened, None)
+
+    def _story_of(self, event: Event) -> Story | None:
+        kind, time_us, framework_id = event["kind"], event["time_us"], event["framework_id"]
+        affecting = self._of_agent.get(event["agent_id"], {})
+        if story := next((affecting[one] for one in _FOLLOWS.get(kind, ()) if one in affecting), None):
+            return story
+        election = self._latest.get(("", "leader-elected"))
+        is_return = kind == "agent-reconnected" or (kind == "framework-subscribed" and election is not self._first())
+        if is_return and election and time_us - election.events[0]["time_us"] < ELECTION_US:
+            return election
+        causes = (self._latest.get((framework_id, one)) for one in _OF_FRAMEWORK.get(kind, ()))
+        if recent := [one for one in causes if one is not None and time_us - one.last_us < QUIET_US]:
+            return max(recent, key=lambda one: one.events[0]["time_us"])
+        same = self._latest.get(("", kind)) if event["agent_id"] and not framework_id else None
+        return same if same and time_us - same.steps[kind].last["time_us"] < TOGETHER_US else None
+
+    def _first(self) -> Story | None:
+        """The story of the cluster's first election, after which no framework returns."""
+        return self.stories[0] if self.stories and self.stories[0].events[0]["position"] == "1.1" else None
+
+
+def stories(events: Iterable[Event]) -> list[Story]:
+    """Return the stories of `events`, which are rows of the query `events` in order. The latest active comes first."""
+    teller = _Teller()
+    for event in events:
+        teller.add(event)
+    return sorted(teller.stories, key=lambda story: story.last_us)[::-1]
+
+
+# -- the funnel of a waiting task: the hosts that are left after each requirement --------------------------------------
+
+COMMON = ("cpus", "mem", "disk")
+OTHER_TEAMS = "other teams"
+MAX_HOLDERS = 3
+ROWS_PER_HOST = 5
+"""The cost of testing one host against one requirement, in scanned rows."""
+MAX_SCANNED = 300_000
+"""No constraint is tested once a view has scanned this many rows. A job can have hundreds."""
+
+
+def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pending) -> Row:
+    """Return `steps` as `[words, hosts left]`, the `answer` in a sentence, the `resource` that is short if any, and in
+    `among` the numbers of the hosts that could run the task if they were empty."""
+    hosts = [agent for agent in scene.visibility.state.agents.values() if agent.row.state != "gone"]
+    steps: list[tuple[str, int]] = [("hosts in all", len(hosts))]
+    answer = "" if hosts else "The cluster has no hosts."
+    wanted = pending.resources.scalars()
+
+    def narrow(words: str, passes: Callable[[MirroredAgent], bool], always: bool = True) -> bool:
+        """Apply a requirement. Returns whether it has removed the last hosts."""
+        nonlocal hosts
+        scene.scanned += ROWS_PER_HOST * len(hosts)
+        before, hosts = hosts, [agent for agent in hosts if passes(agent)]
+        if before and (always or len(hosts) < len(before)):
+            steps.append((words, len(hosts)))
+        return bool(before) and not hosts
+
+    if narrow("take new tasks", lambda agent: agent.row.state == "active" and agent.row.ready):
+        answer = "No host takes new tasks: all are away, cordoned or unhealthy."
+    for text, placement in _placements(scene, framework, pending):
+        if scene.scanned > MAX_SCANNED:
+            steps.append(("are not tested against the other constraints", len(hosts)))
+            break
+        if narrow(f"meet {text}", partial(_meets, placement)):
+            answer = f"No host meets the constraint {text}. Change it, or add such a host."
+    for name, amount in wanted.items():
+        largest = max((_capacity(agent, role).get(name, 0) for agent in hosts), default=0)
+        if narrow(f"have {_words(name, amount)}", partial(_has, _capacity, role, name, amount), always=False):
+            answer = f"No such host has {_words(name, amount)}, even when empty. The most is {_words(name, largest)}."
+    among, scarce = [id_number(agent.row.agent_id) for agent in hosts], ""
+    # GPUs and custom resources come first: a host that lacks them often lacks CPUs too, but more CPUs would not help.
+    for name, amount in sorted(wanted.items(), key=lambda item: item[0] in COMMON):
+        closest = max(hosts, key=lambda agent: _free(agent, role).get(name, 0), default=None)
+        if narrow(f"have {_words(name, amount)} free", partial(_has, _free, role, name, amount)) and closest:
+            answer, scarce = _closest(scene, closest, name, amount, _free(closest, role).get(name, 0)), name
+    if hosts and (limit := _exceeded_limit(scene, role, wanted)):
+        steps.append(("are within the quota", 0))
+        answer = limit
+    answer = answer or "Hosts have room. They may be on offer to others, kept for a quota, withheld, or lack a port."
+    found = {"steps": steps, "answer": answer, "among": among, "resource": scarce}
+    return {"name": pending.name, "count": pending.count, **found}
+
+
+def _words(name: str, milli: int) -> str:
+    amount = milli / MILLI
+    if name not in ("mem", "disk"):
+        return f"{amount:g} {name}"
+    return f"{amount / 1024:.3g} GiB {name}" if amount >= 1024 else f"{amount:g} MiB {name}"
+
+
+def _offer(agent: MirroredAgent) -> Offer:
+    """An empty offer of the agent, which is what constraints are tested against."""
+    row, info = agent.row, agent.row.info
+    return Offer(
+        OfferId(""), row.agent_id, info.hostname, Role("*"), Resources(), info.attributes, isolation=info.isolation
+    )
+
+
+def _meets(placement: Placement, agent: MirroredAgent) -> bool:
+    return placement.refusal(_offer(agent)) is None
+
+
+def _placements(scene: Scene, framework: MirroredFramework, pending: Pending) -> Iterator[tuple[str, Placement]]:
+    """Yield each constraint with a placement that counts the tasks to which it relates."""
+    agents = scene.visibility.state.agents
+    is_batch = framework.row.info.labels.get("mesos-actor/kind") == "batch"
+    for text in pending.constraints:
+        try:
+            placement = Placement([text])
+        except InvalidInput:
+            continue  # written by a later release; the last answer refers to `why`
+        for task in framework.tasks.values() if placement.relations else ():
+            scene.scanned += ROWS_PER_HOST
+            if task.agent_id in agents and (not is_batch or task.task_id.startswith(f"{pending.name}.")):
+                placement.add(task.task_id, site_of(_offer(agents[task.agent_id])))
+        yield text, placement
+
+
+def _has(
+    amounts: Callable[[MirroredAgent, str], dict[str, int]], role: str, name: str, least: int, agent: MirroredAgent
+) -> bool:
+    return amounts(agent, role).get(name, 0) >= least
+
+
+def _capacity(agent: MirroredAgent, role: str) -> dict[str, int]:
+    known = agent.described.get("page-capacity")
+    if known is None or known[0] != role:
+        known = agent.described["page-capacity"] = (role, agent.row.total.for_role(role).scalars())
+    return dict(known[1])
+
+
+def _free(agent: MirroredAgent, role: str) -> dict[str, int]:
+    known = agent.made.get("page-free")
+    if known is None or known[0] != role:
+        used = (agent.usage.used if agent.usage else total(agent.allocated().values())).for_role(role).scalars()
+        free = {name: amount - used.get(name, 0) for name, amount in _capacity(agent, role).items()}
+        known = agent.made["page-free"] = (role, free)
+    return dict(known[1])
+
+
+def _closest(scene: Scene, agent: MirroredAgent, name: str, wanted: int, free: int) -> str:
+    visibility, held = scene.visibility, dict[str, int]()
+    for task in agent.tasks.values():
+        holder = visibility.name_of(task.framework_id) if visibility.sees(task.framework_id) else OTHER_TEAMS
+        held[holder] = held.get(holder, 0) + task.resources.scalar(name)
+    if agent.usage is not None:
+        held[OTHER_TEAMS] = max(0, agent.usage.used.scalar(name) - total(agent.allocated().values()).scalar(name))
+    largest = sorted(filter(held.get, held), key=lambda holder: -held[holder])[:MAX_HOLDERS]
+    holders = ", ".join(f"{holder} ({_words(name, held[holder])})" for holder in largest)
+    host = agent.row.info.hostname
+    text = f"No suitable host has {_words(name, wanted)} free. {host} comes closest, with {_words(name, free)}."
+    return f"{text} It is used by {holders}." if holders else text
+
+
+def _exceeded_limit(scene: Scene, role: str, wanted: dict[str, int]) -> str:
+    for name, quota in scene.visibility.state.quotas.items():
+        if not _is_within(role, name):
+            continue
+        loads = [load for other, load in scene.tiles.roles.items() if _is_within(other, name)]
+        for kind, limit in quota.limits.items():
+            used = sum(load[KINDS.index(kind)] for load in loads) if kind in KINDS else 0
+            if kind in wanted and used + wanted[kind] > limit:
+                return f"The role {name} is limited to {_words(kind, limit)}, and uses {_words(kind, used)}."
+    return ""
+
+
+def _is_within(role: str, parent: str) -> bool:
+    """Whether `role` is `parent` or below it."""
+    return role == parent or role.startswith(f"{parent}/")
+
 
 MAX_PROBLEMS = 100
 MAX_ROLES = 500
@@ -43,9 +469,9 @@ _NOTHING: Load = [0, 0, 0, 0]
 
 def summary(scene: Scene) -> Parts:
     """What every page shows: the problems, the leader, and the use by role."""
-    master, polls = scene.sight.state.master, scene.polls
+    master, polls = scene.visibility.state.master, scene.polls
     problems = list(scene.visible(polls.problems))
-    roles = sorted(by_role(scene.tiles.roles.items(), scene.sight).items(), key=lambda pair: pair[1], reverse=True)
+    roles = sorted(by_role(scene.tiles.roles.items(), scene.visibility).items(), key=lambda pair: pair[1], reverse=True)
     row = {
         "cluster_id": master and master.cluster_id,
         "leader": master and node_of(master.address).removeprefix("tcp://"),
@@ -63,7 +489,7 @@ def summary(scene: Scene) -> Parts:
 def _usage(scene: Scene, query: Query) -> Row:
     kind = KINDS.index(query["resource"]) if query.get("resource") in KINDS else 0
     scene.scanned += sum(len(sample.roles) for sample in scene.usage.hour)
-    return scene.usage.series(scene.sight, kind, query.get("range") == "day")
+    return scene.usage.series(scene.visibility, kind, query.get("range") == "day")
 
 
 def overview(scene: Scene, query: Query) -> Parts:
@@ -87,7 +513,7 @@ def _step(scene: Scene, story: Story, step: Step) -> Row:
     shown = step.last if step.first["task_id"] else step.first  # the newest task is the one whose output is wanted
     same = [event for event in story.events if event["kind"] == shown["kind"]]
     return shown | {
-        "framework": shown["framework_id"] and scene.sight.name_of(shown["framework_id"]),
+        "framework": shown["framework_id"] and scene.visibility.name_of(shown["framework_id"]),
         "count": step.count,
         "hosts": len({event["agent_id"] for event in same}),
         "frameworks": len({event["framework_id"] for event in same}),
@@ -111,7 +537,7 @@ def events(scene: Scene, query: Query) -> Parts:
         if at_us and abs(event["time_us"] - at_us) > AROUND_US:
             return False
         fields = (event["kind"], event["hostname"], event["task_id"], event["cause"])
-        text = " ".join((*fields, scene.sight.name_of(event["framework_id"]))).lower()
+        text = " ".join((*fields, scene.visibility.name_of(event["framework_id"]))).lower()
         return all(word in text for word in words)
 
     def wanted(story: Story) -> bool:
@@ -146,7 +572,7 @@ def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
 def frameworks(scene: Scene, query: Query) -> Parts:
     """The frameworks whose kind is among the words of `kinds`; without it, all."""
     kinds = query.get("kinds", "").split()
-    found = [one for one in scene.sight.frameworks() if not kinds or kind_of(one) in kinds]
+    found = [one for one in scene.visibility.frameworks() if not kinds or kind_of(one) in kinds]
     scene.scanned += 10 * len(found)
     rows = [_framework_row(scene, one) for one in found[-MAX_ROWS:]]
     return {"view": {"frameworks": rows, "total": len(found)}}
@@ -154,10 +580,10 @@ def frameworks(scene: Scene, query: Query) -> Parts:
 
 def _find_framework(scene: Scene, name: str) -> MirroredFramework | None:
     """By id; or by name, preferring one that has not ended, and then the newest."""
-    known = scene.sight.state.frameworks.get(FrameworkId(name))
-    if known is not None and scene.sight.sees(name):
+    known = scene.visibility.state.frameworks.get(FrameworkId(name))
+    if known is not None and scene.visibility.sees(name):
         return known
-    named = [one for one in scene.sight.frameworks() if one.row.info.name == name]
+    named = [one for one in scene.visibility.frameworks() if one.row.info.name == name]
     return min(reversed(named), key=lambda one: bool(one.row.unregistered_us), default=None)
 
 
@@ -199,7 +625,7 @@ def framework(scene: Scene, query: Query) -> Parts:
 
 def _find_agent(scene: Scene, name: str) -> MirroredAgent | None:
     """By id, by the number in the id after `#`, or by host name, preferring a connected agent."""
-    agents = scene.sight.state.agents
+    agents = scene.visibility.state.agents
     if name in agents:
         return agents[AgentId(name)]
     scene.scanned += len(agents)
@@ -213,9 +639,11 @@ def host(scene: Scene, query: Query) -> Parts:
     if found is None:
         return {"view": {"host": None}}
     row, info = found.row, found.row.info
-    ended = [one for known in scene.sight.frameworks() for one in (*known.ended.values(), *known.unreachable.values())]
+    ended = [
+        one for known in scene.visibility.frameworks() for one in (*known.ended.values(), *known.unreachable.values())
+    ]
     scene.scanned += len(ended) // 4
-    tasks = [one for one in found.tasks.values() if scene.sight.sees(one.framework_id)]
+    tasks = [one for one in found.tasks.values() if scene.visibility.sees(one.framework_id)]
     tasks += [one for one in ended if one.agent_id == row.agent_id]
     described = {
         "id": row.agent_id,
@@ -223,7 +651,7 @@ def host(scene: Scene, query: Query) -> Parts:
         "name": info.hostname,
         "state": host_state(row),
         "address": node_of(info.address).removeprefix("tcp://"),
-        "resources": str(restricted_agent(scene.sight.state.access, row, scene.sight.principal).total),
+        "resources": str(restricted_agent(scene.visibility.state.access, row, scene.visibility.principal).total),
         "attributes": [str(attribute) for attribute in info.attributes],
         "version": info.version,
         "isolation": info.isolation,
@@ -242,15 +670,15 @@ def _with_parents(role: str) -> Iterable[str]:
 
 def roles(scene: Scene, query: Query) -> Parts:
     """The roles as a tree, each with the use of all roles below it, its weight, its quota and its largest holders."""
-    sight, state = scene.sight, scene.sight.state
+    visibility, state = scene.visibility, scene.visibility.state
     used: dict[str, Load] = {}
     for role, load in scene.tiles.roles.items():
-        for name in {sight.role(one) for one in _with_parents(role)} - {OTHERS} or {OTHERS}:
+        for name in {visibility.role(one) for one in _with_parents(role)} - {OTHERS} or {OTHERS}:
             add(used, name, load)
     kind = KINDS.index(query["resource"]) if query.get("resource") in KINDS else 0
-    holders = [(scene.tiles.frameworks.get(one.row.framework_id, _NOTHING), one) for one in sight.frameworks()]
+    holders = [(scene.tiles.frameworks.get(one.row.framework_id, _NOTHING), one) for one in visibility.frameworks()]
     holders = sorted((pair for pair in holders if pair[0][kind]), key=lambda pair: -pair[0][kind])
-    named = {name for role in (*state.weights, *state.quotas) for name in _with_parents(role) if sight.role(name)}
+    named = {name for role in (*state.weights, *state.quotas) for name in _with_parents(role) if visibility.role(name)}
     rows = []
     for name in sorted({*used, *named}, key=lambda name: (name == OTHERS, name.split("/")))[:MAX_ROLES]:
         quota, load = state.quotas.get(Role(name)), used.get(name, _NOTHING)
@@ -272,9 +700,9 @@ def roles(scene: Scene, query: Query) -> Parts:
 
 def _custom(scene: Scene) -> list[Row]:
     """The custom scalar resources of the active hosts, each with its largest holders among the visible frameworks."""
-    sight, capacity, held = scene.sight, Counter[str](), defaultdict[str, Counter[FrameworkId]](Counter)
-    scene.scanned += len(sight.state.agents)
-    for agent in sight.state.agents.values():
+    visibility, capacity, held = scene.visibility, Counter[str](), defaultdict[str, Counter[FrameworkId]](Counter)
+    scene.scanned += len(visibility.state.agents)
+    for agent in visibility.state.agents.values():
         found = [one for one in agent.row.total.entries if one.scalar and one.name not in _STANDARD]
         if found and agent.row.state == "active":
             scene.scanned += len(found) * len(agent.tasks)
@@ -289,9 +717,9 @@ def _custom(scene: Scene) -> list[Row]:
             "capacity": capacity[name] / MILLI,
             "used": held[name].total() / MILLI,
             "holders": [
-                {"id": holder, "name": sight.name_of(holder), "amount": milli / MILLI}
+                {"id": holder, "name": visibility.name_of(holder), "amount": milli / MILLI}
                 for holder, milli in held[name].most_common()
-                if milli and sight.sees(holder)
+                if milli and visibility.sees(holder)
             ][:MAX_STORIES],
         }
         for name in sorted(capacity)[:MAX_ROLES]
@@ -324,14 +752,16 @@ def search(scene: Scene, query: Query) -> Parts:
     """The first frameworks and tasks that match `q`. The browser searches the hosts itself."""
     text = query.get("q", "").strip().lower()
     named = [
-        one for one in scene.sight.frameworks() if text in one.row.info.name.lower() or text == one.row.framework_id
+        one
+        for one in scene.visibility.frameworks()
+        if text in one.row.info.name.lower() or text == one.row.framework_id
     ]
     named.sort(key=lambda one: bool(one.row.unregistered_us))
     found = matching(scene, text)
     tasks = sorted(found[-MAX_ROWS:], key=lambda task: (task.task_id.lower() != text, bool(task.place), -task.number))
     view = {
         "frameworks": [_framework_row(scene, one) for one in named[:MAX_FOUND]],
-        "tasks": {"total": len(found), "rows": [task_row(scene.sight, task) for task in tasks[:MAX_FOUND]]},
+        "tasks": {"total": len(found), "rows": [task_row(scene.visibility, task) for task in tasks[:MAX_FOUND]]},
     }
     return {"view": view}
 
@@ -341,5 +771,5 @@ def hosts(_scene: Scene, _query: Query) -> Parts:
     return {"view": {}}
 
 
-_ALL = (overview, frameworks, framework, task_views.tasks, task_views.task, hosts, host, roles, masters, events, search)
+_ALL = (overview, frameworks, framework, tasks, task, hosts, host, roles, masters, events, search)
 VIEWS: dict[str, Callable[[Scene, Query], Parts]] = {view.__name__: view for view in _ALL}

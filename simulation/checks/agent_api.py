@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...features.mesos_api.encoding.media_types import READERS
+from ...features.mesos_api.encoding.codec import READERS
 from ...protocol.ids import Address, Principal, node_of
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import OpenAttachment, SendSignal, SpawnExec

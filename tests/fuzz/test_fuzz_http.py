@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.features.gateway.answers import JSON
-from mesos_actor.features.mesos_api.encoding.media_types import PROTOBUF, WRITERS
+from mesos_actor.features.mesos_api.encoding.codec import PROTOBUF, WRITERS
 from mesos_actor.features.mesos_api.encoding.schema import Enum, message
 from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
 from mesos_actor.protocol.ids import Address

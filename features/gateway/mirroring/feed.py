@@ -11,8 +11,7 @@ from ....protocol.ids import Address, Node, node_of
 from ....protocol.messages.scheduler import Refused
 from ....protocol.messages.watching import Changes
 from ....protocol.senders import Sender
-from .mirror import Mirror
-from .mirror_events import Event
+from .mirror import Event, Mirror
 
 ASK_AGAIN_US = 10 * SECOND_US
 """After this much silence the Watch is repeated; a live leader answers a repeat immediately."""
@@ -22,7 +21,7 @@ INTERVAL_US, BURST = 40_000, 25
 
 
 class Feed:
-    """Keeps an actor's mirror up to date, and calls `tell` with the resulting events.
+    """Keeps an actor's mirror up to date, and calls `on_events` with the resulting events.
 
     The actor calls `start` at startup, `link_lost` for every lost link, and `refused` for every refused Watch.
     The rate limit does not apply while `is_streamed` returns True, because a batch omits short-lived frameworks.
@@ -32,17 +31,17 @@ class Feed:
         self,
         masters: Sequence[Address],
         mirror: Mirror,
-        tell: Callable[[Context, list[Event]], None],
+        on_events: Callable[[Context, list[Event]], None],
         is_streamed: Callable[[], bool],
     ) -> None:
         self.mirror = mirror
         self.leader = Address("")
         """The leader's address; empty while no master answers."""
         self._search = LeaderSearch(masters)
-        self._tell = tell
+        self._on_events = on_events
         self._is_streamed = is_streamed
         self._next_us = 0
-        self._patient = False
+        self._is_repeated = False
         """Whether the Watch was repeated and is still unanswered."""
 
     def start(self, ctx: Context) -> None:
@@ -59,7 +58,7 @@ class Feed:
         if not self.leader:
             self.leader = sender
             self._search.found()
-        self._patient = False
+        self._is_repeated = False
         events = self.mirror.take(message)
         is_limited = not (message.copied or self._is_streamed())
         if is_limited:
@@ -70,7 +69,7 @@ class Feed:
             ctx.send(sender, self.mirror.question)
         ctx.set_timer(WATCH_TIMER, ASK_AGAIN_US)
         if events:
-            self._tell(ctx, events)
+            self._on_events(ctx, events)
 
     @timer(NEXT_TIMER)
     def ask_next(self, ctx: Context, _rest: str) -> None:
@@ -98,11 +97,11 @@ class Feed:
     @timer(WATCH_TIMER)
     def ask_again(self, ctx: Context, _rest: str) -> None:
         """Repeat an unanswered Watch once, then try the next master."""
-        if self.leader and not self._patient:
-            self._patient = True
+        if self.leader and not self._is_repeated:
+            self._is_repeated = True
             ctx.send(self.leader, self.mirror.question)
             ctx.set_timer(WATCH_TIMER, ASK_AGAIN_US)
             return
-        self.leader, self._patient = Address(""), False
+        self.leader, self._is_repeated = Address(""), False
         self._search.advance()
         self.start(ctx)

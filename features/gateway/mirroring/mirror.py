@@ -8,24 +8,114 @@ Endpoints read `mirror.state`. During a full resynchronisation the old state is 
 
 from __future__ import annotations
 
+from copy import copy
+
+import msgspec
+from msgspec.structs import replace
+
+from ....actors.access.client_changes import restricted_agent
 from ....protocol.access import Access
 from ....protocol.ids import OperationId, Term
 from ....protocol.messages.access import AccessTable
 from ....protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
-from .mirror_events import (
-    AgentAdded,
-    AgentRemoved,
-    Event,
-    FrameworkAdded,
-    FrameworkRemoved,
-    FrameworkUpdated,
-    Restarted,
-    TaskAdded,
-    TaskUpdated,
-    Transition,
+from .mirrored_state import MirroredAgent, MirroredState
+
+# -- events, named as in Mesos' `master::Event` ------------------------------------------------------------------------
+
+Transition = tuple[int, str, str, str]
+"""`(time_us, state, reason, message)`"""
+
+
+class Restarted(msgspec.Struct, frozen=True):
+    """The mirror was rebuilt, so events may have been missed."""
+
+
+class TaskAdded(msgspec.Struct, frozen=True):
+    """A task was launched, or returned with its agent. `history` ends with the task's state at that time. Each later
+    transition in `task` follows as a TaskUpdated."""
+
+    task: TaskRow
+    history: tuple[Transition, ...]
+
+
+class TaskUpdated(msgspec.Struct, frozen=True):
+    """A task made this transition."""
+
+    task: TaskRow
+    transition: Transition
+
+
+class AgentAdded(msgspec.Struct, frozen=True):
+    """A new or previously unreachable agent registered."""
+
+    agent: AgentRow
+
+
+class AgentRemoved(msgspec.Struct, frozen=True):
+    """An agent became `unreachable` or `gone`. Mesos' event stream reports neither."""
+
+    agent: AgentRow
+
+
+class FrameworkAdded(msgspec.Struct, frozen=True):
+    """A framework subscribed with this leader for the first time."""
+
+    framework: FrameworkRow
+
+
+class FrameworkUpdated(msgspec.Struct, frozen=True):
+    """A framework resubscribed or changed its FrameworkInfo."""
+
+    framework: FrameworkRow
+
+
+class FrameworkRemoved(msgspec.Struct, frozen=True):
+    """A framework was removed; its tasks have ended before."""
+
+    framework: FrameworkRow
+
+
+Event = (
+    Restarted
+    | TaskAdded
+    | TaskUpdated
+    | AgentAdded
+    | AgentRemoved
+    | FrameworkAdded
+    | FrameworkUpdated
+    | FrameworkRemoved
 )
-from .mirrored_state import MirroredState
-from .view import restricted
+
+
+# -- what one principal may see ----------------------------------------------------------------------------------------
+
+
+def restricted(state: MirroredState, principal: str) -> MirroredState:
+    """Return a copy of `state` with all agents, but only the principal's visible frameworks and roles."""
+    access, view = state.access, copy(state)
+    view.agents, view.tasks, view.executors, view.offers, view.census = {}, {}, {}, {}, {}
+    view.weights = {role: weight for role, weight in state.weights.items() if access.may_see_role(principal, role)}
+    view.quotas = {role: quota for role, quota in state.quotas.items() if access.may_see_role(principal, role)}
+    visible = (one for one in state.frameworks.values() if access.may_see(principal, one.row.info))
+    view.frameworks = {one.row.framework_id: one.copy() for one in visible}
+    for known in state.agents.values():
+        row = known.row
+        shown = restricted_agent(access, row, principal)
+        if len(answers := tuple(one for one in row.answers if one[0] in view.frameworks)) < len(row.answers):
+            shown = replace(shown, answers=answers)
+        agent = view.agents[row.agent_id] = MirroredAgent(shown)
+        if shown is row:
+            agent.described = known.described
+    for framework in view.frameworks.values():
+        view.index_tasks((*framework.tasks.values(), *framework.unreachable.values(), *framework.ended.values()))
+        for executor in list(framework.executors.values()):
+            view.put_executor(executor)
+        for offer in list(framework.offers.values()):
+            view.put_offer(offer)
+    return view
+
+
+# -- the mirror --------------------------------------------------------------------------------------------------------
 
 COUNTED_OUT = ("unreachable", "gone")
 

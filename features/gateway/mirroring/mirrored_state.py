@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
+from msgspec import Struct, field
+
 from ....protocol.access import Access
 from ....protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
 from ....protocol.messages.quotas import Quota
@@ -29,20 +31,17 @@ from ....protocol.task_state import TERMINAL, TaskState
 ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
 
 
-class Holder:
+class Holder(Struct, eq=False, kw_only=True):
     """Base of agents and frameworks: their tasks, executors and offers."""
 
-    __slots__ = ("executors", "made", "offers", "states", "tasks")
-
-    def __init__(self) -> None:
-        self.tasks: dict[int, TaskRow] = {}
-        """Tasks that are active or whose terminal update is unacknowledged, by number."""
-        self.executors: dict[ExecutorKey, ExecutorRow] = {}
-        self.offers: dict[OfferId, OfferRow] = {}
-        self.states: Counter[TaskState] = Counter()
-        """Number of known tasks in each state, including unreachable and completed ones."""
-        self.made: dict[str, Any] = {}
-        """Cache of derived values, cleared on every change."""
+    tasks: dict[int, TaskRow] = {}
+    """Tasks that are active or whose terminal update is unacknowledged, by number."""
+    executors: dict[ExecutorKey, ExecutorRow] = {}
+    offers: dict[OfferId, OfferRow] = {}
+    states: Counter[TaskState] = field(default_factory=Counter)
+    """Number of known tasks in each state, including unreachable and completed ones."""
+    made: dict[str, Any] = {}
+    """Cache of derived values, cleared on every change."""
 
     def allocated(self) -> dict[Role, Resources]:
         """Return the resources of tasks and executors, by allocation role."""
@@ -69,29 +68,21 @@ def _sums(held: dict[Role, list[Resources]]) -> dict[Role, Resources]:
 class MirroredAgent(Holder):
     """An agent."""
 
-    __slots__ = ("described", "row", "usage")
-
-    def __init__(self, row: AgentRow) -> None:
-        super().__init__()
-        self.row = row
-        self.described: dict[str, Any] = {}
-        """Cache of values derived from `row` alone. Copies of the agent share it, so a new row gets a new one."""
-        self.usage: UsageRow | None = None
-        """None unless the mirror lacks the work of other teams."""
+    row: AgentRow
+    described: dict[str, Any] = {}
+    """Cache of values derived from `row` alone. Copies of the agent share it, so a new row gets a new one."""
+    usage: UsageRow | None = None
+    """None unless the mirror lacks the work of other teams."""
 
 
 class MirroredFramework(Holder):
     """A framework."""
 
-    __slots__ = ("ended", "row", "unreachable")
-
-    def __init__(self, row: FrameworkRow) -> None:
-        super().__init__()
-        self.row = row
-        self.unreachable: dict[int, TaskRow] = {}
-        """Tasks on unreachable agents."""
-        self.ended: dict[int, TaskRow] = {}
-        """The most recent tasks whose terminal update was acknowledged."""
+    row: FrameworkRow
+    unreachable: dict[int, TaskRow] = {}
+    """Tasks on unreachable agents."""
+    ended: dict[int, TaskRow] = {}
+    """The most recent tasks whose terminal update was acknowledged."""
 
     def copy(self) -> MirroredFramework:
         """Return a copy that later changes do not affect."""

@@ -4,5 +4,5 @@
 
 `http_connection` implements HTTP/1.1, `http_server` exchanges requests and responses with the actor, and `credentials`
 authenticates clients. A master's gateway is a separate process (apps/gateway), so that readers never slow the master.
-An agent serves HTTP in its own process, with `agent_server` and `executor_credentials`.
+An agent serves HTTP in its own process, with `agent_server`.
 """

@@ -165,7 +165,7 @@ class HttpConnection(PacedInput):
         self._owner.opened(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._over()
+        self._reset()
         self._owner.closed(self)
         self._parser = None
 
@@ -214,14 +214,14 @@ class HttpConnection(PacedInput):
     def on_url(self, url: bytes) -> None:
         if self._reading is not None:
             self._reading.target += url
-            self._bound(self._reading, len(url))
+            self._count_head(self._reading, len(url))
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if self._reading is not None and not self._reading.begun:  # trailers must not replace checked headers
             self._reading.headers[name.decode("latin-1").lower()] = value.decode("latin-1").strip(" \t")
-            self._bound(self._reading, len(name) + len(value))
+            self._count_head(self._reading, len(name) + len(value))
 
-    def _bound(self, request: Request, added_bytes: int) -> None:
+    def _count_head(self, request: Request, added_bytes: int) -> None:
         request.head_bytes += added_bytes
         if request.head_bytes > MAX_HEADER_BYTES or len(request.headers) > MAX_HEADERS:
             self._refuse(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
@@ -243,7 +243,7 @@ class HttpConnection(PacedInput):
         is_next = self._current is None and not self._waiting
         if request.headers.get("content-type") == STREAMED and is_next and may_stream:
             request.more = True
-            self._forget_deadline()
+            self._cancel_deadline()
             self._take(request)
 
     def on_body(self, body: bytes) -> None:
@@ -259,7 +259,7 @@ class HttpConnection(PacedInput):
 
     def on_message_complete(self) -> None:
         request, self._reading = self._reading, None
-        self._forget_deadline()
+        self._cancel_deadline()
         if request is None:
             return
         if request.more:
@@ -375,17 +375,17 @@ class HttpConnection(PacedInput):
 
     def close(self) -> None:
         """Close the connection after flushing its output."""
-        self._over()
+        self._reset()
         if self.transport is not None:
             self.transport.close()
 
     def abort(self) -> None:
         """Close the connection and discard its output."""
-        self._over()
+        self._reset()
         self.transport.abort()
 
-    def _over(self) -> None:
-        self._forget_deadline()
+    def _reset(self) -> None:
+        self._cancel_deadline()
         current, self._current = self._current, None
         self._streams = False
         if self._waiting and self._queue is not None:
@@ -396,7 +396,7 @@ class HttpConnection(PacedInput):
         if current is not None and current.exchange:
             self._owner.gone(current.exchange)
 
-    def _forget_deadline(self) -> None:
+    def _cancel_deadline(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None

@@ -12,6 +12,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol, TypeVar
 
+from msgspec import Struct
+
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Address, AgentId, OperationId, Principal, local
 from ....protocol.messages.base import Message
@@ -29,7 +31,7 @@ from ....protocol.messages.history import (
 from ....protocol.messages.scheduler import Refused
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
-from . import queries
+from . import store as queries
 from .store import Cursor, HistoryStore
 
 T = TypeVar("T")
@@ -91,13 +93,12 @@ class _Peer:
         self.is_merging = self.is_served = False
 
 
-class _Query:
+class _Query(Struct, eq=False):
     """A query that waits for a majority's answers to the pull `number`, or is running."""
 
-    def __init__(self, request: ReadHistory, number: int, since_us: int) -> None:
-        self.request = request
-        self.number = number
-        self.since_us = since_us
+    request: ReadHistory
+    number: int
+    since_us: int
 
 
 class HistoryPort:

@@ -19,13 +19,10 @@ from ....protocol.messages.executors import ExecutorUpdate, ShutdownYourself
 from ....protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
 from ....protocol.messages.scheduler import FromExecutor, ToExecutor
 from ....protocol.ownership import EXECUTOR_PRINCIPAL
-from ...gateway.answers import HTTP, JSON, STATUS_TEXTS, WrongMethod, answer
-from ...gateway.errors import CallError
+from ...gateway.answers import HTTP, JSON, STATUS_TEXTS, CallError, WrongMethod, answer
 from ..conversion.translation import Json
-from ..encoding.codec import read_protobuf, records
-from ..encoding.media_types import READERS, accepted_kind, check_post
-from .event_backlog import BacklogTotal, EventBacklog
-from .executor_events import events_of, status_of
+from ..encoding.codec import READERS, accepted_kind, check_post, read_protobuf, records
+from .executor_events import BacklogTotal, EventBacklog, events_of, status_of
 from .view import AgentView
 
 HEARTBEAT_TIMER = "executor-heartbeat"

@@ -1,6 +1,10 @@
-"""Translation between the agent's executor messages and Mesos' v1 executor API (mesos/v1/executor/executor.proto)."""
+"""The events of Mesos' v1 executor API (mesos/v1/executor/executor.proto): their translation from the agent's
+messages, and the bounded queue of those that an executor has not been sent yet."""
 
 from __future__ import annotations
+
+from collections import deque
+from typing import Generic, TypeVar
 
 from ....actors.actor import SECOND_US
 from ....actors.agent_parts.executor_status import MAX_TIMESTAMP_US
@@ -19,11 +23,17 @@ from ....protocol.messages.executors import (
 from ....protocol.messages.scheduler import ToExecutor
 from ....protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Status, Task, Uri
 from ....protocol.task_state import Reason, Source, TaskState
-from ...gateway.errors import CallError
-from ..conversion.check_translation import CHECK_REASONS, check_json, check_status_of
+from ...gateway.answers import CallError
 from ..conversion.container_translation import container_json
-from ..conversion.discovery import discovery_json
-from ..conversion.translation import MILLISECOND_NS, Json, labels_json
+from ..conversion.translation import (
+    CHECK_REASONS,
+    MILLISECOND_NS,
+    Json,
+    check_json,
+    check_status_of,
+    discovery_json,
+    labels_json,
+)
 from ..encoding.schema import INTEGERS
 from ..master.operator_messages import framework_info, plain
 
@@ -50,7 +60,7 @@ def executor_info(executor: Executor) -> Json:
     return found | {name: value for name in ("data", "name", "source") if (value := getattr(info, name))}
 
 
-def _uri(uri: Uri) -> Json:
+def _uri_json(uri: Uri) -> Json:
     found: Json = {"value": uri.path, "executable": uri.executable, "extract": uri.extract or uri.auto_extract}
     return found | {name: value for name in ("cache", "output_file") if (value := getattr(uri, name))}
 
@@ -64,7 +74,7 @@ def _command_info(command: Command) -> Json:
     if command.env:
         found["environment"] = {"variables": [{"name": name, "value": value} for name, value in command.env.items()]}
     if command.uris:
-        found["uris"] = list(map(_uri, command.uris))
+        found["uris"] = list(map(_uri_json, command.uris))
     if command.user:
         found["user"] = command.user
     return found
@@ -163,3 +173,57 @@ def _status_error(status: Json, executor: Executor) -> str:
     if status["state"] == "TASK_STAGING":
         return f"Received TASK_STAGING from {sender} which is not allowed"
     return id_error(status["task_id"]["value"]) or ""
+
+
+# -- the backlog -------------------------------------------------------------------------------------------------------
+
+MAX_WAITING_BYTES = 64 << 20
+"""Framework messages beyond this, for all executors together, are dropped. Tasks are bounded by `max_tasks`."""
+MAX_WAITING = 200_000
+"""With more events waiting the executor is disconnected, and must register again."""
+
+T = TypeVar("T")
+
+
+class BacklogTotal:
+    """The size of the framework messages in all backlogs of an agent."""
+
+    size_bytes = 0
+
+
+class EventBacklog(Generic[T]):
+    """One executor's events, oldest first. Call `clear` before dropping a backlog."""
+
+    def __init__(self, total: BacklogTotal) -> None:
+        self._total = total
+        #: each with the size of its framework message
+        self._events: deque[tuple[T, int]] = deque()
+
+    def __bool__(self) -> bool:
+        return bool(self._events)
+
+    @property
+    def is_overrun(self) -> bool:
+        """Whether the executor causes events faster than it takes them."""
+        return len(self._events) > MAX_WAITING
+
+    @property
+    def is_full(self) -> bool:
+        """Whether a framework message that has to wait must be dropped."""
+        return self.is_overrun or self._total.size_bytes > MAX_WAITING_BYTES
+
+    def add(self, event: T, message_bytes: int) -> None:
+        """Queue an event. `message_bytes` is 0 unless it is a framework message."""
+        self._events.append((event, message_bytes))
+        self._total.size_bytes += message_bytes
+
+    def take(self) -> T:
+        """Remove and return the oldest event."""
+        event, message_bytes = self._events.popleft()
+        self._total.size_bytes -= message_bytes
+        return event
+
+    def clear(self) -> None:
+        """Drop all events."""
+        while self._events:
+            self.take()

@@ -21,8 +21,7 @@ from ....protocol.messages.agent_api import AbortResponse, AwaitDrain, InspectPa
 from ....protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
 from ....protocol.messages.listings import DirectoryEntry
 from ....protocol.senders import Sender
-from ...gateway.answers import HTTP, STATUS_TEXTS, refuse
-from ...gateway.errors import CallError
+from ...gateway.answers import HTTP, STATUS_TEXTS, CallError, refuse
 from ...gateway.routes import query_of
 from ..conversion.translation import Json
 from ..master.process_endpoints import answer_json

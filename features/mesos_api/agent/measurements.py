@@ -18,8 +18,7 @@ from ....protocol.messages.containers import Usage
 from ....protocol.messages.gateway import HostLoad, MeasureHost
 from ....protocol.resources.bundle import MILLI
 from ....protocol.senders import Sender
-from ...gateway.answers import STATUS_TEXTS
-from ...gateway.errors import CallError
+from ...gateway.answers import STATUS_TEXTS, CallError
 from ...history.accountant import Accountant
 from ..conversion.translation import Json
 from ..master.endpoint_json import resources_json
@@ -71,7 +70,7 @@ FAMILIES = (
         {name: f"slave/tasks_{name}" for name in END_STATES},
     ),
 )
-"""Prometheus' metric families, in the form of gateway_parts/metrics.py."""
+"""Prometheus' metric families, in the form of master/metrics.py."""
 
 
 def snapshot(view: AgentView, updates: Mapping[str, int], now_us: int) -> Metrics:

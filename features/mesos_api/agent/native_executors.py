@@ -25,15 +25,13 @@ from ....protocol.messages.records import ExecutorRecord
 from ....protocol.messages.scheduler import FromExecutor
 from ....protocol.messages.values import Status
 from ....protocol.senders import Sender
-from ...gateway.answers import WrongMethod, answer
-from ...gateway.errors import CallError
+from ...gateway.answers import CallError, WrongMethod, answer
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, write_protobuf
 from ..master.operator_messages import framework_info
-from ..scheduler.voices import LIBPROCESS, MAX_PORT
-from .event_backlog import EventBacklog
+from ..scheduler.event_channels import LIBPROCESS, MAX_PORT
 from .executor_api import ExecutorApi
-from .executor_events import events_of, status_of
+from .executor_events import EventBacklog, events_of, status_of
 from .view import AgentView
 
 RECEIVED = ("RegisterExecutor", "ReregisterExecutor", "StatusUpdate", "ExecutorToFramework")

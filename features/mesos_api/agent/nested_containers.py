@@ -7,17 +7,19 @@ moves at the pace of its reader. Source: Mesos src/slave/http.cpp.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import msgspec
 from msgspec.structs import replace
 
 from ....actors.actor import Context, handles
-from ....actors.agent_parts.exec_sessions import KILLED, NO_ID, ExecSession, ExecSessions, OnResult, end_of
+from ....actors.agent_parts.exec_sessions import KILLED, NO_ID, ExecRefused, ExecSession, ExecSessions, OnResult, end_of
 from ....actors.agent_parts.workload import Executor, TaskRun
-from ....protocol.ids import Address, ContainerId, Principal
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Address, ContainerId, Principal, id_error
 from ....protocol.messages.agent_api import AwaitDrain, ResumeBody
 from ....protocol.messages.containers import ContainerExited
 from ....protocol.messages.exec_sessions import (
@@ -28,17 +30,15 @@ from ....protocol.messages.exec_sessions import (
     ReadExec,
     SignalContainer,
     StartExec,
+    Window,
     WriteExec,
 )
 from ....protocol.messages.http import Headers, HttpBody, HttpChunks, HttpRequest, HttpResponse
 from ....protocol.senders import Sender
-from ...gateway.answers import HTTP, JSON, answer, refuse
-from ...gateway.errors import CallError
-from ..conversion.translation import Json
-from ..encoding.codec import records
-from ..encoding.media_types import PROTOBUF, READERS, accepted_kind
+from ...gateway.answers import HTTP, JSON, CallError, answer, refuse
+from ..conversion.translation import Json, command_of
+from ..encoding.codec import PROTOBUF, READERS, accepted_kind, records
 from ..encoding.recordio import RecordReader
-from .container_calls import SESSION, as_call_error, name_of, shown, start_of, termination, window_of
 from .view import Reply
 
 RECORDIO = "application/recordio"
@@ -369,3 +369,66 @@ def _not_streamed(_ctx: Context, _request: HttpRequest, _call: Json) -> None:
 
 def _unknown(name: str) -> CallError:
     return CallError(404, f"Container {shown(name)} cannot be found")
+
+
+# -- conversion --------------------------------------------------------------------------------------------------------
+
+SESSION = "launch_nested_container_session"
+STATUSES = {"unknown-container": 404, "unauthorized": 403, "invalid": 400, "unsupported": 501, "full": 503}
+"""Reason of ExecRefused -> HTTP status."""
+
+
+@contextlib.contextmanager
+def as_call_error(unknown: CallError) -> Iterator[None]:
+    """Raise ExecRefused as CallError; as `unknown` if the container or session does not exist."""
+    try:
+        yield
+    except ExecRefused as error:
+        raise (
+            unknown if error.reason == "unknown-container" else CallError(STATUSES[error.reason], str(error))
+        ) from None
+
+
+def name_of(container_id: Json) -> str:
+    """Return `parent/child` for a mesos.v1.ContainerID."""
+    parent = f"{name_of(container_id['parent'])}/" if "parent" in container_id else ""
+    return f"{parent}{container_id['value']}"
+
+
+def shown(name: str) -> str:
+    """Return a name of `name_of` as Mesos prints it."""
+    return name.replace("/", ".")
+
+
+def window_of(message: Json) -> Window | None:
+    """Return the window size in the message's `tty_info`; None without that field."""
+    return Window(**message["tty_info"].get("window_size", {})) if "tty_info" in message else None
+
+
+def termination(result: ExecResult) -> Json:
+    """Return the answer to WAIT_CONTAINER."""
+    return {"message": result.error} if result.wait_status is None else {"exit_status": result.wait_status}
+
+
+def start_of(call: Json, kind: str) -> StartExec:
+    """Convert the payload of a launch call, whose field in agent.Call is `kind`. Raises CallError."""
+    container_id, container = call["container_id"], call.get("container", {})
+    field = f"{kind}.container_id"
+    if problem := id_error(container_id["value"]):
+        raise CallError(400, f"Failed to validate agent::Call: '{field}' is invalid: {problem}")
+    if "parent" not in container_id and kind == "launch_container":
+        raise CallError(501, "Standalone containers are not supported; name a parent")
+    if call.get("resources") or call.get("limits"):
+        raise CallError(400, "Resources may not be specified when using nested containers")
+    if "parent" not in container_id:
+        raise CallError(400, f"Failed to validate agent::Call: Expecting '{field}.parent' to be present")
+    if extra := sorted(container.keys() - ({"type", "tty_info"} if kind == SESSION else {"type"})):
+        raise CallError(400, f"container.{extra[0]}: a nested container shares its parent's setup; leave the field out")
+    try:
+        command = replace(command_of(call.get("command", {}), None), input=kind == SESSION)
+        if command.secrets:
+            raise InvalidInput("A nested container cannot refer to secrets; it can read its parent's files")
+    except InvalidInput as error:
+        raise CallError(400, str(error)) from None
+    parent = ContainerId(name_of(container_id["parent"]))
+    return StartExec(NO_ID, name_of(container_id), parent, command, window_of(container))

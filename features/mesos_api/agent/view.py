@@ -24,10 +24,9 @@ from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.values import FrameworkInfo, TaskReport
 from ....protocol.messages.watching import TaskRow
 from ....protocol.resources.bundle import Resources
-from ..conversion.domains import domain_field
-from ..conversion.translation import Json, attributes_json
+from ..conversion.translation import Json, attributes_json, domain_field
 from ..master.operator_messages import plain
-from ..master.verbosity import Verbosity
+from ..master.process_endpoints import Verbosity
 
 FORGOTTEN = FrameworkInfo("", capabilities=())
 """Stands for the description of a framework whose ended tasks were read from disk."""

@@ -18,7 +18,7 @@ from ....protocol.resources.bundle import Resource, Resources
 from ....protocol.resources.operations import Kind, ResourceOperation
 from ....protocol.resources.text import milli_of
 from ....protocol.validation.mounts import mount_of
-from ...gateway.errors import CallError
+from ...gateway.answers import CallError
 from ...gateway.mirroring.mirrored_state import MirroredState
 from .terms import COUNTED_OUT
 from .translation import Json, resources_of

@@ -1,20 +1,21 @@
-"""Apache Mesos' terms for mirrored data: states, sources, reasons, capabilities and pids."""
+"""Apache Mesos' terms for this cluster's data: states, sources, reasons, texts, capabilities and pids."""
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from ....protocol.ids import Principal
-from ....protocol.messages.values import AgentInfo, FrameworkInfo
+from ....protocol.messages.values import AgentInfo, FrameworkInfo, Status
 from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
 from ....protocol.ownership import may_act_for
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.entry import summed
-from ....protocol.task_state import TERMINAL, Reason, TaskState
-from ...gateway.mirroring.mirror_events import Transition
+from ....protocol.task_state import TERMINAL, Reason, Source, TaskState
+from ...gateway.mirroring.mirror import Transition
 from ...gateway.mirroring.mirrored_state import Holder, MirroredFramework
 from .translation import REASONS
 
@@ -139,3 +140,54 @@ def executors_for(framework: MirroredFramework, reader: Principal) -> list[Execu
     """Return the framework's executors. Commands can hold secrets, so only the owner and operators see them."""
     allowed = may_act_for(framework.row.info.principal, reader)
     return [row if allowed else replace(row, command="") for row in framework.executors.values()]
+
+
+# -- the texts of statuses, which some clients match -------------------------------------------------------------------
+
+MASTER_TEXTS = (
+    (
+        r"Task uses invalid limits: 'cpus' .* below its request.*",
+        "The cpu limit must be greater than or equal to the cpu request",
+    ),
+    (
+        r"ExecutorInfo is not compatible .*?ExecutorID: ",
+        "ExecutorInfo is not compatible with existing ExecutorInfo with same ExecutorID.\n",
+    ),
+    (r"Reconciliation: Agent is unreachable", "Reconciliation: Task is unreachable"),
+    (r"Reconciliation: Agent has been marked gone", "Reconciliation: Task is gone"),
+    (r"Agent \S+ is unreachable", "health check timed out"),
+    (r"Agent \S+ was marked gone by an operator", "Agent has been marked gone"),
+    (r"Unreachable agent reregistered", "Unreachable agent re-reregistered"),
+)
+"""A pattern for the start of a master's text, and Mesos' replacement."""
+SIGNALLED = re.compile(r"(Command terminated with signal) SIG(\w+)")
+SIGNALS = {
+    "ABRT": "Aborted",
+    "BUS": "Bus error",
+    "FPE": "Floating point exception",
+    "HUP": "Hangup",
+    "ILL": "Illegal instruction",
+    "INT": "Interrupt",
+    "KILL": "Killed",
+    "PIPE": "Broken pipe",
+    "QUIT": "Quit",
+    "SEGV": "Segmentation fault",
+    "TERM": "Terminated",
+}
+"""The strsignal(3) texts of common signals. Other signals keep their names."""
+
+
+def as_in_mesos(status: Status) -> Status:
+    """Return `status` with the source and the message that Mesos would give it."""
+    if status.source is Source.MASTER:
+        for pattern, text in MASTER_TEXTS:
+            if found := re.match(pattern, status.message):
+                return replace(status, message=text + status.message[found.end() :])
+    elif status.source is Source.AGENT and status.message.startswith("The executor has ended."):
+        return replace(status, message="Executor terminated")  # the FAILURE event has the exit status
+    elif not status.executor_id and status.reason in OF_EXECUTOR:
+        # Here the agent runs commands itself; in Mesos a command executor does.
+        found = SIGNALLED.match(status.message)
+        message = f"{found[1]} {SIGNALS[found[2]]}" if found and found[2] in SIGNALS else status.message
+        return replace(status, source=Source.EXECUTOR, message=message)
+    return status

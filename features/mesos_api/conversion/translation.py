@@ -7,6 +7,8 @@ depends on an unsupported field is refused, and its status gives the reason.
 from __future__ import annotations
 
 import hashlib
+import ipaddress
+import math
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import Any, NamedTuple
@@ -15,6 +17,8 @@ import msgspec
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
+from ....protocol.messages.check_values import COMMAND, GENERAL, HEALTH, HTTP, HTTPS, TCP, Check, CheckStatus
+from ....protocol.messages.discovery import Discovery, NamedPort
 from ....protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     UNLIMITED,
@@ -33,10 +37,9 @@ from ....protocol.resources.bundle import MILLI, Attributes, Resources
 from ....protocol.resources.details_json import is_refined
 from ....protocol.resources.entry import json_of
 from ....protocol.task_state import Reason, TaskState
-from .check_translation import CHECK_REASONS, check_of, check_status_json
-from .container_translation import in_container
-from .discovery import discovery_of
-from .secret_translation import with_secrets
+from ....protocol.validation.checks import RANGES, check_error
+from ....protocol.validation.discovery import discovery_error
+from .container_translation import in_container, with_secrets
 
 Json = dict[str, Any]
 
@@ -383,3 +386,184 @@ def status_json(status: Status, has: Capabilities) -> Json:
 def wait_status(exit_status: int | None, signal: int | None) -> int:
     """Return a wait(2) status: the exit status in the upper byte, or the signal."""
     return signal if signal is not None else (exit_status or 0) << 8
+
+
+# -- the addresses in statuses -----------------------------------------------------------------------------------------
+
+
+@lru_cache(10_000)
+def _ip_address(agent_address: str) -> Json | None:
+    try:
+        ip = ipaddress.ip_address(host_of(Address(agent_address)))
+    except ValueError:
+        return None
+    return {"protocol": f"IPv{ip.version}", "ip_address": str(ip)}
+
+
+def add_address(status: Json, agent_address: str) -> Json:
+    """Add `network_infos` to the status of a container, unless the agent advertises a name. Returns `status`."""
+    if "container_status" in status and (address := _ip_address(agent_address)):
+        status["container_status"]["network_infos"] = [{"ip_addresses": [address]}]
+    return status
+
+
+# -- fault domains: the attributes `region` and `zone` -----------------------------------------------------------------
+
+
+REMOTE_REFUSE_MS = 60_000
+REMOTE = "the agent is in another region than the masters, and the framework is not REGION_AWARE"
+
+
+def domain_field(attributes: Attributes) -> Json:
+    """Return `{"domain": a mesos.v1.DomainInfo}`, or no field unless the host has both attributes."""
+    region, zone = attributes.get("region"), attributes.get("zone")
+    if region is None or zone is None:
+        return {}
+    return {"domain": {"fault_domain": {"region": {"name": region.value}, "zone": {"name": zone.value}}}}
+
+
+def is_remote(attributes: Attributes, master: Json) -> bool:
+    """Whether an agent is in another region than the mesos.v1.MasterInfo. A host without a domain is local."""
+    hosts = (master, domain_field(attributes))
+    return len({host["domain"]["fault_domain"]["region"]["name"] for host in hosts if "domain" in host}) > 1
+
+
+# -- discovery ---------------------------------------------------------------------------------------------------------
+
+
+def discovery_of(info: Json) -> Discovery:
+    """Convert a mesos.v1.DiscoveryInfo. Raises InvalidInput."""
+    ports = tuple(NamedPort(**_discovery_fields(port)) for port in info.get("ports", {}).get("ports", ()))
+    discovery = Discovery(**_discovery_fields(info | {"ports": ports}))
+    if problem := discovery_error(discovery):
+        raise InvalidInput(problem)
+    return discovery
+
+
+def discovery_json(discovery: Discovery) -> Json:
+    """Return a mesos.v1.DiscoveryInfo."""
+    ports = {"ports": {"ports": [_discovery_message(port) for port in discovery.ports]}} if discovery.ports else {}
+    return _discovery_message(discovery) | ports
+
+
+def _discovery_fields(message: Json) -> Json:
+    labels = message.get("labels", {}).get("labels", ())
+    return message | {"labels": tuple((one["key"], one.get("value", "")) for one in labels)}
+
+
+def _discovery_message(value: Discovery | NamedPort) -> Json:
+    found = {name: field for name, field in msgspec.structs.asdict(value).items() if field not in ("", ())}
+    if value.labels:
+        found["labels"] = {"labels": [{"key": key, "value": text} for key, text in value.labels]}
+    return found
+
+
+# -- checks ------------------------------------------------------------------------------------------------------------
+
+
+CHECK_REASONS = {HEALTH: "TASK_HEALTH_CHECK_STATUS_UPDATED", GENERAL: "TASK_CHECK_STATUS_UPDATED"}
+_TIMES = {
+    "delay_seconds": "delay_ms",
+    "interval_seconds": "interval_ms",
+    "timeout_seconds": "timeout_ms",
+    "grace_period_seconds": "grace_ms",
+}
+_RESULTS = {COMMAND: "exit_code", HTTP: "status_code", TCP: "succeeded"}
+_SHELL = ("/bin/sh", "-c")
+
+
+def check_of(task: Json, purpose: str) -> Check | None:
+    """Convert the field `purpose` of a TaskInfo; None if it is not set. Raises InvalidInput, with Mesos' texts."""
+    if purpose not in task:
+        return None
+    noun = purpose.replace("_", " ")
+    try:
+        check = Check(**_probe_fields(task[purpose], purpose, noun), **_schedule_fields(task[purpose]))
+    except InvalidInput as error:
+        raise InvalidInput(f"Task uses invalid {noun}: {error}") from None
+    if problem := check_error(check, None):
+        raise InvalidInput(f"Task uses invalid {noun}: {problem}")
+    return check
+
+
+def _probe_fields(info: Json, purpose: str, noun: str) -> Json:
+    kind = info.get("type", "").lower()
+    if not kind and purpose == HEALTH and (COMMAND in info) != (HTTP in info):
+        kind = COMMAND if COMMAND in info else HTTP  # the form before Mesos 1.1
+    if not kind:
+        raise InvalidInput(f"{'HealthCheck' if purpose == HEALTH else 'CheckInfo'} must specify 'type'")
+    if kind not in _RESULTS:
+        raise InvalidInput(f"'{kind.upper()}' is not a valid {noun} type")
+    if kind not in info:
+        raise InvalidInput(f"Expecting '{kind}' to be set for {kind.upper()} {noun}")
+    own = info[kind]
+    if kind == COMMAND:
+        return _command_fields(own if purpose == HEALTH else own[COMMAND], noun)
+    if kind == HTTP and (kind := own.get("scheme", HTTP)) not in (HTTP, HTTPS):
+        raise InvalidInput(f"Unsupported HTTP {noun} scheme: '{kind:.100}'")
+    return {"kind": kind, "port": own["port"], "path": own.get("path", "/"), "ipv6": own.get("protocol") == "IPv6"}
+
+
+def _command_fields(info: Json, noun: str) -> Json:
+    shell = info.get("shell", True)
+    if "value" not in info:
+        raise InvalidInput(f"Command {noun} must contain '{'shell command' if shell else 'executable path'}'")
+    argv = (*_SHELL, info["value"]) if shell else (info["value"], *info.get("arguments", ())[1:])
+    variables = info.get("environment", {}).get("variables", ())
+    return {"kind": COMMAND, "argv": argv, "env": tuple((one["name"], one.get("value", "")) for one in variables)}
+
+
+def _schedule_fields(info: Json) -> Json:
+    """Mesos accepts any time that is not negative, so times are moved into their ranges here."""
+    found = {"consecutive_failures": max(1, info["consecutive_failures"])} if "consecutive_failures" in info else {}
+    for theirs, ours in _TIMES.items():
+        if theirs in info:
+            if not info[theirs] >= 0:
+                raise InvalidInput(f"Expecting '{theirs}' to be non-negative")
+            least, most = RANGES[ours]
+            found[ours] = math.ceil(min(max(least, info[theirs] * 1_000), most))
+    return found
+
+
+def check_json(check: Check, purpose: str) -> Json:
+    """Return the HealthCheck or CheckInfo, for a custom executor."""
+    own: Json = {"port": check.port}
+    kind = HTTP if check.kind == HTTPS else check.kind
+    if kind == COMMAND:
+        is_shell = check.argv[:-1] == _SHELL
+        own = {"value": check.argv[-1]} if is_shell else {"value": check.argv[0], "arguments": list(check.argv)}
+        own["shell"] = is_shell
+        if check.env:
+            own["environment"] = {"variables": [{"name": name, "value": value} for name, value in check.env]}
+    elif kind == HTTP:
+        own["path"] = check.path
+    found: Json = {theirs: getattr(check, ours) / 1_000 for theirs, ours in _TIMES.items()}
+    if purpose == HEALTH:
+        found["consecutive_failures"] = check.consecutive_failures
+        if check.kind == HTTPS:
+            own["scheme"] = HTTPS
+        if check.ipv6 and kind != COMMAND:
+            own["protocol"] = "IPv6"
+    else:
+        del found["grace_period_seconds"]
+        own = {COMMAND: own} if kind == COMMAND else own
+    return {"type": kind.upper(), kind: own, **found}
+
+
+def check_status_json(status: CheckStatus) -> Json:
+    """Return the CheckStatusInfo."""
+    kind, code = HTTP if status.kind == HTTPS else status.kind, status.code
+    if kind not in _RESULTS:  # a native executor may report any kind and any code
+        return {"type": "UNKNOWN"}
+    if code is None or not 0 <= code < 1 << 31:
+        return {"type": kind.upper(), kind: {}}
+    return {"type": kind.upper(), kind: {_RESULTS[kind]: code == 0 if kind == TCP else code}}
+
+
+def check_status_of(info: Json) -> CheckStatus | None:
+    """Convert a CheckStatusInfo; None if it has no known type."""
+    kind = info.get("type", "").lower()
+    if kind not in _RESULTS:
+        return None
+    code = info.get(kind, {}).get(_RESULTS[kind])
+    return CheckStatus(kind, int(not code) if kind == TCP and code is not None else code)

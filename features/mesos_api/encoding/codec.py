@@ -8,26 +8,18 @@ driver's types have their full name: "mesos.scheduler.Call".
 
 from __future__ import annotations
 
+import re
+from json.encoder import encode_basestring_ascii
 from typing import Any
 
 import msgspec
 
 from ....protocol.errors import LocalError
-from ...gateway.errors import CallError
-from . import json_reader, json_writer, wire
-from .calls import NAMES, check_call
+from ....protocol.messages.http import HttpRequest
+from ...gateway.answers import JSON, CallError, WrongMethod, only_reading
+from . import json_reader, wire
 from .recordio import record
-from .structs import MAX_VALUES
-
-__all__ = [
-    "CallError",
-    "read_json",
-    "read_protobuf",
-    "record",
-    "records",
-    "write_json",
-    "write_protobuf",
-]
+from .schema import MAX_VALUES, message, struct
 
 MAX_BODY_BYTES = 16 << 20
 """Equals the limit on this cluster's own messages. A call that launches 10,000 tasks has 5 MB."""
@@ -63,11 +55,16 @@ def read_protobuf(kind: str, body: bytes) -> dict[str, Any]:
 
 
 def write_json(kind: str, value: dict[str, Any]) -> bytes:
-    """Encode `value` as compact ASCII JSON. Raises LocalError if it is not a valid `kind`."""
+    """Encode `value` as Mesos does: compact, ASCII, fields in .proto order, and unset fields with their defaults.
+    Raises LocalError if it is not a valid `kind`."""
     try:
-        return json_writer.write(kind, value)
+        written = msgspec.json.encode(msgspec.convert(value, struct(kind, True)))
     except msgspec.ValidationError as error:
         raise LocalError(f"this is no {kind}: {error}") from None
+    if written.isascii():
+        return written
+    # Some clients count a record's length in characters.
+    return re.sub(r"[^\x00-\x7f]+", lambda match: encode_basestring_ascii(match[0])[1:-1], written.decode()).encode()
 
 
 def write_protobuf(kind: str, value: dict[str, Any]) -> bytes:
@@ -96,3 +93,66 @@ def _checked(kind: str, value: dict[str, Any]) -> dict[str, Any]:
 
 def _last(kind: str) -> str:
     return kind.rpartition(".")[2]
+
+
+# -- media types -------------------------------------------------------------------------------------------------------
+
+PROTOBUF = "application/x-protobuf"
+READERS = {JSON: only_reading()(read_json), PROTOBUF: only_reading()(read_protobuf)}
+WRITERS = {JSON: write_json, PROTOBUF: write_protobuf}
+"""Decoders and encoders of Mesos' messages, by media type."""
+
+
+def check_post(request: HttpRequest) -> None:
+    """Raise CallError unless the request is a POST with a supported content type. Checks run in Mesos' order."""
+    if request.method != "POST":
+        raise WrongMethod(request.method, "POST")
+    kind = request.headers.get("content-type")
+    if kind is None:
+        raise CallError(400, "Expecting 'Content-Type' to be present")
+    if kind not in READERS:
+        raise CallError(415, f"Expecting 'Content-Type' of {JSON} or {PROTOBUF}")
+
+
+def accepted_kind(request: HttpRequest) -> str:
+    """Return the response's media type: JSON if `Accept` allows it, else protobuf. Raises CallError for neither."""
+    wanted = [part.partition(";")[0].strip() for part in request.headers.get("accept", "*/*").split(",")]
+    if any(one in ("*/*", "application/*", JSON) for one in wanted):
+        return JSON
+    if PROTOBUF in wanted:
+        return PROTOBUF
+    raise CallError(406, f"Expecting 'Accept' to allow '{PROTOBUF}' or '{JSON}'")
+
+
+# -- calls -------------------------------------------------------------------------------------------------------------
+
+NAMES = {
+    "scheduler.Call": "scheduler::Call",
+    "executor.Call": "Executor::Call",
+    "master.Call": "master::Call",
+    "agent.Call": "agent::Call",
+}
+"""The call message types, each with its name in Mesos' errors."""
+
+WITHOUT_PAYLOAD = {
+    ("scheduler.Call", "REVIVE"),
+    ("scheduler.Call", "SUPPRESS"),
+    ("agent.Call", "GET_CONTAINERS"),
+    ("agent.Call", "PRUNE_IMAGES"),
+}
+"""Types whose payload may be absent."""
+
+
+def check_call(kind: str, call: dict[str, Any]) -> None:
+    """Raises CallError where `call` lacks its type, the type's payload, or a scheduler's id."""
+    if "type" not in call:
+        raise _absent(kind, "type")
+    payload = call["type"].lower()
+    if kind == "scheduler.Call" and call["type"] != "SUBSCRIBE" and "framework_id" not in call:
+        raise _absent(kind, "framework_id")
+    if payload in message(kind).by_name and payload not in call and (kind, call["type"]) not in WITHOUT_PAYLOAD:
+        raise _absent(kind, payload)
+
+
+def _absent(kind: str, field: str) -> CallError:
+    return CallError(400, f"Failed to validate {NAMES[kind]}: Expecting '{field}' to be present")

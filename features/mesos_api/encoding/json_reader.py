@@ -14,8 +14,7 @@ from typing import Any
 
 import msgspec
 
-from .schema import INTEGERS, Enum, Field, Message, message
-from .structs import MAX_DEPTH, decoder, normal, plain
+from .schema import INTEGERS, MAX_DEPTH, Enum, Field, Message, decoder, message, normal, plain
 
 MAX_NAMED = 1_000
 """Limit on the missing fields listed in one error."""

@@ -12,8 +12,7 @@ import msgspec
 from google.protobuf import message_factory
 from google.protobuf.message import DecodeError
 
-from .schema import POOL, Enum, Field, Message, message
-from .structs import MAX_VALUES, normal
+from .schema import MAX_VALUES, POOL, Enum, Field, Message, message, normal
 
 VARINT, DOUBLE, BYTES, FLOAT = 0, 1, 2, 5
 """Wire types."""

@@ -21,9 +21,6 @@ from ....protocol.resources.bundle import MILLI, Attributes, Resource, Resources
 from ....protocol.resources.entry import json_of
 from ...gateway.mirroring.mirror import Mirror
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ..conversion.discovery import discovery_json
-from ..conversion.domains import domain_field
-from ..conversion.network_infos import add_address
 from ..conversion.terms import (
     AGENT_CAPABILITIES,
     MESOS_VERSION,
@@ -38,10 +35,9 @@ from ..conversion.terms import (
     transitions,
     used_by,
 )
-from .host_json import cordon_fields
+from ..conversion.translation import Json, add_address, discovery_json, domain_field
+from .hosts_and_quotas import cordon_fields
 from .message_parts import KeptTexts, json_list
-
-Json = dict[str, Any]
 
 MAX_KEPT_BYTES = 24 << 20
 """Size of the cache of encoded tasks, about 500 bytes each. Further tasks are encoded for each request."""
@@ -122,7 +118,8 @@ def full(resources: Iterable[Resource], role: str = "") -> list[Json]:
     return found
 
 
-def _full_of(held: Mapping[Any, Resources]) -> list[Json]:
+def full_by_role(held: Mapping[Any, Resources]) -> list[Json]:
+    """Return the Resource messages of resources that are held in several roles."""
     return [entry for role, resources in held.items() for entry in full(resources, role)]
 
 
@@ -182,8 +179,8 @@ def agent_in_full(agent: MirroredAgent) -> bytes:
     details = {
         "reserved_resources_full": {role: full(own) for role, own in by_role(resources).items()},
         "unreserved_resources_full": full(one for one in resources if one.role == "*"),
-        "used_resources_full": _full_of(agent.allocated()),
-        "offered_resources_full": _full_of(agent.offered()),
+        "used_resources_full": full_by_role(agent.allocated()),
+        "offered_resources_full": full_by_role(agent.offered()),
     }
     return more(agent_json(agent), details)
 

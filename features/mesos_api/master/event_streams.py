@@ -11,20 +11,20 @@ from ....actors.composition import timer
 from ....protocol.messages.http import HttpChunks, HttpResponse
 from ....protocol.messages.watching import FrameworkRow
 from ...gateway.answers import HTTP, Defect, log_defect, only_reading
-from ...gateway.mirroring.mirror import Mirror
-from ...gateway.mirroring.mirror_events import (
+from ...gateway.mirroring.mirror import (
     AgentAdded,
     Event,
     FrameworkAdded,
     FrameworkRemoved,
     FrameworkUpdated,
+    Mirror,
     Restarted,
     TaskAdded,
     TaskUpdated,
 )
 from ...gateway.mirroring.mirrored_state import MirroredAgent
 from ..conversion.translation import Json
-from ..encoding.codec import record
+from ..encoding.recordio import record
 from .message_parts import PartWriter
 from .operator_messages import agent_message, framework_facts, framework_info, status_message, task_message, time_info
 

@@ -13,17 +13,16 @@ from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.watching import MeasureTerm, TermMeasured
 from ....protocol.resources.bundle import Attributes
 from ....protocol.senders import Sender
-from ...gateway.errors import CallError
+from ...gateway.answers import CallError
 from ...gateway.mirroring.feed import Feed
-from ...gateway.mirroring.mirror_events import Event
+from ...gateway.mirroring.mirror import Event
 from ...gateway.mirroring.mirrored_state import MirroredState
-from ..conversion.domains import domain_field
 from ..conversion.terms import MESOS_VERSION
-from ..conversion.translation import Json
+from ..conversion.translation import Json, domain_field
 from . import metrics
-from .cluster_series import ClusterSeries, of_quotas
 from .event_streams import MAX_STREAMS, EventStreams
-from .verbosity import Verbosity
+from .metrics import ClusterSeries, of_quotas
+from .process_endpoints import Verbosity
 
 HOST = local("host")
 """Address of the port that measures the host's load."""

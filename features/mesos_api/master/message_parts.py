@@ -12,7 +12,7 @@ from msgspec import Raw
 from msgspec.json import decode, encode
 
 from ...gateway.answers import JSON
-from ..encoding.media_types import WRITERS
+from ..encoding.codec import WRITERS
 from ..encoding.schema import message
 
 BYTES = 2

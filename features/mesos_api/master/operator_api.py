@@ -16,20 +16,25 @@ from ....protocol.messages.clients import MarkAgentGone, SetRoleWeight
 from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.resources.bundle import MILLI
-from ...gateway.answers import answer_data, only_reading
-from ...gateway.errors import CallError
+from ...gateway.answers import CallError, answer_data, only_reading
 from ...gateway.orders import Orders
 from ..conversion.operations import OPERATOR_CALLS, operations_message, resource_order
 from ..conversion.translation import Json
-from ..encoding.media_types import READERS, WRITERS, accepted_kind, check_post
+from ..encoding.codec import READERS, WRITERS, accepted_kind, check_post
 from .event_streams import EventStreams
 from .facts import Facts
-from .host_calls import HOST_CALLS, host_order
-from .host_json import cluster_status_json, schedule_json
+from .hosts_and_quotas import (
+    HOST_CALLS,
+    QUOTA_CALLS,
+    cluster_status_json,
+    host_order,
+    quota_order,
+    quota_status,
+    schedule_json,
+)
 from .message_parts import PartWriter
-from .operator_reads import OperatorReads, weights_message
+from .operator_messages import OperatorReads, weights_message
 from .process_endpoints import VERSION
-from .quota_calls import QUOTA_CALLS, quota_order, quota_status
 
 MAX_MILLI = 1_000_000_000
 """The largest weight that masters take, in thousandths."""
@@ -133,22 +138,22 @@ class OperatorApi:
         if not self._facts.mirror.access.may(request.principal, "kill", known.row.info):
             raise CallError(403, "403 Forbidden.")
         ctx.log("torn_down_by_http", framework=framework_id, principal=request.principal)
-        self._orders.give(ctx, request, (Teardown(FrameworkId(framework_id)),))
+        self._orders.submit(ctx, request, (Teardown(FrameworkId(framework_id)),))
 
     def _mark_agent_gone(self, ctx: Context, request: HttpRequest, call: Json) -> None:
         agent_id = AgentId(call["agent_id"]["value"])
         if agent_id not in self._facts.state.agents:
             raise CallError(404, f"Agent '{agent_id}' not found")
         ctx.log("gone_by_http", agent=agent_id, principal=request.principal)
-        self._orders.give(ctx, request, (MarkAgentGone(OperationId(""), agent_id),))
+        self._orders.submit(ctx, request, (MarkAgentGone(OperationId(""), agent_id),))
 
     def change_hosts(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
         """Carry out one of HOST_CALLS. Raises CallError if it is invalid, or the client is not an operator."""
-        self._orders.give(ctx, request, (host_order(self._facts.state, kind, call),))
+        self._orders.submit(ctx, request, (host_order(self._facts.state, kind, call),))
 
     def change_quotas(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
         """Carry out one of QUOTA_CALLS. Raises CallError if it is invalid, or the client is not an operator."""
-        self._orders.give(ctx, request, (quota_order(self._facts.state, kind, call),))
+        self._orders.submit(ctx, request, (quota_order(self._facts.state, kind, call),))
 
     def set_weights(self, ctx: Context, request: HttpRequest, infos: Iterable[Json]) -> None:
         """Set weights from mesos.v1.WeightInfo messages. Raises CallError, and sets none, if one is invalid."""
@@ -165,11 +170,11 @@ class OperatorApi:
                 text = f"Invalid weight '{weight:g}': Weights must be from 0.001 to {MAX_MILLI // MILLI}"
                 raise CallError(400, f"{failed} for role '{role}': {text}")
             orders.append(SetRoleWeight(OperationId(""), Role(role), round(weight * MILLI)))
-        self._orders.give(ctx, request, orders)
+        self._orders.submit(ctx, request, orders)
 
     def change_resources(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
         """Carry out one of OPERATOR_CALLS. Raises CallError if it is invalid."""
-        self._orders.give(ctx, request, (resource_order(self._facts.state, kind, call),), success=202)
+        self._orders.submit(ctx, request, (resource_order(self._facts.state, kind, call),), success=202)
 
     def _get_operations(self, request: HttpRequest) -> Json:
         states = (agent.row.resource_state for agent in self._facts.state.agents.values())

@@ -1,36 +1,45 @@
-"""Conversion of agents, frameworks, executors and tasks to the operator API's messages (`mesos.v1.master`)."""
+"""The operator API's messages (`mesos.v1.master`), built from the mirror: agents, frameworks, executors and tasks."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from ....actors.actor import SECOND_US
-from ....protocol.ids import Role
+from ....protocol.ids import Principal, Role
 from ....protocol.messages.values import FrameworkInfo
 from ....protocol.messages.watching import AgentRow, ExecutorRow, FrameworkRow, OfferRow, TaskRow
-from ....protocol.resources.bundle import Resource, Resources
-from ...gateway.mirroring.mirror_events import Transition
-from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ..conversion.discovery import discovery_json
-from ..conversion.domains import domain_field
-from ..conversion.network_infos import add_address
+from ....protocol.resources.bundle import MILLI, Resource, Resources, total
+from ...gateway.mirroring.mirror import Mirror, Transition
+from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework, MirroredState
 from ..conversion.terms import (
     AGENT_CAPABILITIES,
     MESOS_VERSION,
+    RECOVERING,
     agent_port,
     capabilities_of,
+    executors_for,
     is_active,
+    is_listed,
     is_multi_role,
     pid_of,
     reason_of,
     source_of,
     transitions,
 )
-from ..conversion.translation import Json, attributes_json, labels_json, url_json
+from ..conversion.translation import (
+    Json,
+    add_address,
+    attributes_json,
+    discovery_json,
+    domain_field,
+    labels_json,
+    url_json,
+)
 from ..encoding.schema import Enum, definition
-from .endpoint_json import full
-from .host_json import cordon_fields
+from .endpoint_json import full, full_by_role
+from .hosts_and_quotas import cordon_fields
+from .message_parts import KeptTexts, PartWriter
 
 
 def time_info(time_us: int) -> Json:
@@ -44,10 +53,6 @@ def plain(resources: Iterable[Resource], role: str = "") -> list[Json]:
         entry.pop("role", None)
         entry.pop("reservation", None)
     return found
-
-
-def _held(by_role: Mapping[Role, Resources]) -> list[Json]:
-    return [entry for role, resources in by_role.items() for entry in full(resources, role)]
 
 
 # -- agents -----------------------------------------------------------------------------------------------------------
@@ -84,9 +89,9 @@ def agent_message(agent: MirroredAgent) -> Json:
     if row.reregistered_us:
         found["reregistered_time"] = time_info(row.reregistered_us)
     if allocated := agent.allocated():
-        found["allocated_resources"] = _held(allocated)
+        found["allocated_resources"] = full_by_role(allocated)
     if offered := agent.offered():
-        found["offered_resources"] = _held(offered)
+        found["offered_resources"] = full_by_role(offered)
     return found
 
 
@@ -141,8 +146,8 @@ def framework_message(framework: MirroredFramework, agents: Mapping[Any, Mirrore
     offers = [offer_message(one, agents[one.agent_id].row, framework) for one in framework.offers.values()]
     held = {
         "offers": offers,
-        "allocated_resources": _held(framework.allocated()),
-        "offered_resources": _held(framework.offered()),
+        "allocated_resources": full_by_role(framework.allocated()),
+        "offered_resources": full_by_role(framework.offered()),
     }
     found.update((name, value) for name, value in held.items() if value)
     found["offer_constraints"] = {}
@@ -228,3 +233,139 @@ def status_message(row: TaskRow, agent_address: str, transition: Transition) -> 
         if row.container_id:
             found["container_status"] = {"container_id": {"value": row.container_id}}
     return add_address(found, agent_address)
+
+
+# -- responses to read calls -------------------------------------------------------------------------------------------
+
+GETS = "master.Response.Get"
+STATE_PARTS = ("GET_AGENTS", "GET_TASKS", "GET_FRAMEWORKS", "GET_EXECUTORS")
+MAX_KEPT_BYTES = 24 << 20
+"""Size of the cache of encoded tasks, about 1 kB each, for each media type."""
+
+
+class OperatorReads:
+    """Encodes the responses to read calls in one media type."""
+
+    def __init__(self, mirror: Mirror, writer: PartWriter) -> None:
+        self._mirror = mirror
+        self.writer = writer
+        self._tasks = KeptTexts(
+            lambda row: writer.write("Task", task_message(row, mirror.state.address_of(row))), MAX_KEPT_BYTES
+        )
+        self.calls: dict[str, Callable[[Principal], bytes]] = {
+            "GET_STATE": self.state,
+            "GET_AGENTS": lambda _reader: self.agents(),
+            "GET_TASKS": lambda _reader: self.tasks(),
+            "GET_FRAMEWORKS": lambda _reader: self.frameworks(),
+            "GET_EXECUTORS": self.executors,
+            "GET_ROLES": lambda _reader: self.roles(),
+        }
+
+    def response(self, kind: str, reader: Principal) -> bytes:
+        """Return the Response to the call `kind`, a key of `calls`."""
+        return self.writer.joined("master.Response", {kind.lower(): self.calls[kind](reader)}, type=kind)
+
+    def state(self, reader: Principal) -> bytes:
+        """A GetState: agents, tasks, frameworks and executors."""
+        return self.writer.joined(f"{GETS}State", {name.lower(): self.calls[name](reader) for name in STATE_PARTS})
+
+    def roles(self) -> bytes:
+        """A GetRoles."""
+        return self.writer.write(f"{GETS}Roles", roles_message(self._mirror.state))
+
+    def agents(self) -> bytes:
+        """A GetAgents."""
+        agents = self._mirror.state.agents.values()
+        recovered = (agent_info(agent.row) for agent in agents if agent.row.state == RECOVERING)
+        parts = {
+            "agents": (self._agent(agent) for agent in agents if is_listed(agent.row)),
+            "recovered_agents": (self.writer.write("AgentInfo", info) for info in recovered),
+        }
+        return self.writer.joined(f"{GETS}Agents", parts)
+
+    def _agent(self, agent: MirroredAgent) -> bytes:
+        made = agent.made.get(self.writer.media_type)
+        if made is None:
+            made = self.writer.write(f"{GETS}Agents.Agent", agent_message(agent))
+            agent.made[self.writer.media_type] = made
+        return made
+
+    def tasks(self) -> bytes:
+        """A GetTasks."""
+        state = self._mirror.state
+        self._tasks.keep(state.tasks)
+        frameworks = state.frameworks.values()
+        parts = {
+            "tasks": self._written(row for framework in frameworks for row in framework.tasks.values()),
+            "unreachable_tasks": self._written(row for one in frameworks for row in one.unreachable.values()),
+            "completed_tasks": self._written(row for framework in frameworks for row in framework.ended.values()),
+        }
+        return self.writer.joined(f"{GETS}Tasks", parts)
+
+    def _written(self, rows: Iterable[TaskRow]) -> Iterable[bytes]:
+        return (self._tasks.text(row.number, row) for row in rows)
+
+    def frameworks(self) -> bytes:
+        """A GetFrameworks."""
+        state = self._mirror.state
+
+        def written(is_completed: bool) -> Iterable[bytes]:
+            found = (one for one in state.frameworks.values() if bool(one.row.unregistered_us) == is_completed)
+            return (
+                self.writer.write(f"{GETS}Frameworks.Framework", framework_message(one, state.agents)) for one in found
+            )
+
+        return self.writer.joined(
+            f"{GETS}Frameworks", {"frameworks": written(False), "completed_frameworks": written(True)}
+        )
+
+    def executors(self, reader: Principal) -> bytes:
+        """A GetExecutors."""
+        rows = (row for one in self._mirror.state.frameworks.values() for row in executors_for(one, reader))
+        written = (self.writer.write(f"{GETS}Executors.Executor", executor_message(row)) for row in rows)
+        return self.writer.joined(f"{GETS}Executors", {"executors": written})
+
+
+def roles_of(state: MirroredState) -> dict[Role, list[str]]:
+    """Return the framework ids of each role that has a framework, weight, quota or reservation, sorted by role."""
+    found: dict[Role, list[str]] = {role: [] for role in (*state.weights, *state.quotas)}
+    for agent in state.agents.values():
+        found |= {Role(one.role): [] for one in agent.row.total if one.role not in ("*", *found)}
+    for framework in state.frameworks.values():
+        if not framework.row.unregistered_us:
+            for role in framework.row.info.roles:
+                found.setdefault(role, []).append(framework.row.framework_id)
+    return dict(sorted(found.items()))
+
+
+def held_by_role(state: MirroredState) -> dict[Role, tuple[Resources, Resources]]:
+    """Return the allocated and the offered resources of each role."""
+    held: dict[Role, tuple[list[Resources], list[Resources]]] = {}
+    for framework in state.frameworks.values():
+        for place, resources in enumerate((framework.allocated(), framework.offered())):
+            for role, own in resources.items():
+                held.setdefault(role, ([], []))[place].append(own)
+    return {role: (total(allocated), total(offered)) for role, (allocated, offered) in held.items()}
+
+
+def roles_message(state: MirroredState) -> Json:
+    """A GetRoles."""
+    held, found = held_by_role(state), []
+    for role, frameworks in roles_of(state).items():
+        message: Json = {"name": role, "weight": weight_of(state, role)}
+        if frameworks:
+            message["frameworks"] = [{"value": framework_id} for framework_id in frameworks]
+        if role in held:
+            message["resources"] = plain(total(held[role]))
+        found.append(message)
+    return {"roles": found} if found else {}
+
+
+def weight_of(state: MirroredState, role: Role) -> float:
+    return state.weights.get(role, MILLI) / MILLI
+
+
+def weights_message(state: MirroredState) -> Json:
+    """A GetWeights."""
+    found = [{"role": role, "weight": milli / MILLI} for role, milli in state.weights.items()]
+    return {"weight_infos": found} if found else {}

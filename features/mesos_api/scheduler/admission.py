@@ -16,7 +16,7 @@ from ....protocol.ids import Address, OperationId, Principal
 from ....protocol.messages.clients import Leader, WhoLeads
 from ....protocol.messages.http import HttpRequest
 from ....protocol.senders import Sender
-from ...gateway.errors import CallError
+from ...gateway.answers import CallError
 from ..conversion.translation import Json
 
 MAX_SUBSCRIPTIONS = 4_096

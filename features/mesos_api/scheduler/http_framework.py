@@ -7,49 +7,87 @@ while there is no leader.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import islice
 
 from msgspec.structs import replace
 
 from ....actors.actor import SECOND_US, Actor, Context, handles
+from ....actors.framework_parts.update_dedup import Deliveries
 from ....actors.leader_search import LeaderSearch
-from ....protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Role, local, node_of
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import (
+    Address,
+    AgentId,
+    ExecutorId,
+    FrameworkId,
+    Node,
+    OfferId,
+    OperationId,
+    Role,
+    TaskId,
+    local,
+    node_of,
+)
 from ....protocol.messages.base import Message
+from ....protocol.messages.bounds import MAX_FEW, MAX_NAME_CHARS
 from ....protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
-from ....protocol.messages.hosts import InverseOffers
+from ....protocol.messages.hosts import AnswerInverseOffer, InverseOffers
 from ....protocol.messages.http import HttpGone
-from ....protocol.messages.operations import OperationUpdate
+from ....protocol.messages.operations import AcknowledgeOperation, OperationStatus, OperationUpdate, ReconcileOperations
 from ....protocol.messages.scheduler import (
+    Accept,
     Acknowledge,
     AgentLost,
+    Decline,
     ExecutorLost,
     FromExecutor,
     Heartbeat,
+    Kill,
     Offers,
     OperationResult,
+    Reconcile,
     Refused,
     Rescind,
     Revive,
+    StopExecutor,
     Subscribe,
     Subscribed,
     Suppress,
     Teardown,
+    ToExecutor,
     Unsubscribe,
     Update,
 )
-from ....protocol.messages.values import Offer, Status
+from ....protocol.messages.values import DEFAULT_REFUSE_MS, Filters, Launch, Offer, Status, Task
+from ....protocol.resources.bundle import Resources, total
+from ....protocol.resources.operations import ResourceOperation
 from ....protocol.senders import Sender
-from ..conversion.network_infos import add_address
-from ..conversion.operations import status_event
-from ..conversion.status_texts import as_in_mesos
-from ..conversion.translation import Capabilities, Json, capabilities_of, framework_info, status_json, wait_status
+from ....protocol.task_state import Reason, Source, TaskState
+from ..conversion.container_translation import ignored_fields
+from ..conversion.operations import KINDS, operation_of, status_event
+from ..conversion.terms import as_in_mesos
+from ..conversion.translation import (
+    LOST_STATES,
+    REMOTE,
+    REMOTE_REFUSE_MS,
+    Capabilities,
+    Json,
+    add_address,
+    capabilities_of,
+    domain_field,
+    duration_ms,
+    framework_info,
+    is_remote,
+    offer_json,
+    status_json,
+    uuid_of,
+    wait_status,
+)
 from .inverse_offers import InverseOfferBook
 from .live_tasks import LiveTasks
-from .offer_constraints import OfferConstraints
-from .offer_queue import OFFERS_TIMER, OfferQueue
-from .scheduler_calls import Calls
-from .subscription_rules import SubscribeRequest, subscription_error
-from .update_queue import REPEAT_TIMER, UpdateQueue
+from .subscription_rules import EXCLUDED, MAX_CONSTRAINTS, OfferConstraints, SubscribeRequest, subscription_error
+from .task_groups import group_of, offered_task
 
 HEARTBEAT_US = 15 * SECOND_US
 """Interval of HEARTBEAT events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
@@ -164,7 +202,7 @@ class HttpFramework(Actor):
             request.exchange, self.framework_id, request.stream_id, request.principal, self.info.user, checkpoint
         )
         ctx.send(GATEWAY, opened)
-        request.voice.begin(ctx)
+        request.channel.begin(ctx)
         self.greet(ctx)
         ctx.set_timer("heartbeat", HEARTBEAT_US)
 
@@ -265,13 +303,13 @@ class HttpFramework(Actor):
     def events(self, ctx: Context, *events: Json, last: bool = False) -> None:
         """Send events to the client; `last` closes the stream."""
         if not self.tearing_down:
-            self.request.voice.say(ctx, events, last)
+            self.request.channel.send(ctx, events, last)
 
     def _end(self, ctx: Context, error: str = "", *, removed: bool = False) -> None:
         """Close the stream, after an ERROR event if `error` is given. As in Mesos, a refused subscription is a stream
         with that one event."""
         if not self.open:
-            self.request.voice.begin(ctx)
+            self.request.channel.begin(ctx)
         events = ({"type": "ERROR", "error": {"message": error}},) if error else ()
         self.events(ctx, *events, last=True)
         self._over(ctx, removed)
@@ -365,9 +403,6 @@ class HttpFramework(Actor):
         found = add_address(status_json(as_in_mesos(status), self.has), self.agent_addresses.get(status.agent_id, ""))
         self.events(ctx, {"type": "UPDATE", "update": {"status": found}})
 
-    def acknowledged(self, ctx: Context, task_id: str, uuid: bytes) -> None:
-        self.updates.acknowledged(ctx, task_id, uuid)
-
     def acknowledge(self, ctx: Context, status: Status) -> None:
         """Acknowledge an update to the leader, with the next message or after a short delay."""
         if not self.held:
@@ -401,3 +436,345 @@ class HttpFramework(Actor):
             "status": wait_status(message.exit_status, message.signal),
         }
         self.events(ctx, {"type": "FAILURE", "failure": lost})
+
+
+# -- status updates ----------------------------------------------------------------------------------------------------
+# As in Mesos, a task's updates are delivered one at a time and repeated until acknowledged, the master's own updates
+# have no uuid, and a command task begins with TASK_STARTING.
+
+REPEAT_TIMER = "repeat"
+REPEAT_US = 10 * SECOND_US
+"""Interval between repeats of an unacknowledged update (Mesos: STATUS_UPDATE_RETRY_INTERVAL_MIN)."""
+STARTING = "-starting"
+"""Suffix of the id of a TASK_STARTING update, which the gateway generates because agents send none."""
+
+
+class UpdateQueue:
+    """Orders and repeats updates. `is_known` is that of the SubscribeRequest."""
+
+    def __init__(self, proxy: HttpFramework, is_known: bool) -> None:
+        self._proxy = proxy
+        self._tasks = proxy.tasks
+        self._is_known = is_known
+        self._deliveries = Deliveries()
+        #: unacknowledged updates of each task, oldest first; only the first was sent
+        self._updates: dict[TaskId, deque[Status]] = {}
+        #: sent but unacknowledged updates with their send times, by uuid
+        self._told: dict[bytes, tuple[Status, int]] = {}
+        self._repeat_armed = False
+
+    def add(self, ctx: Context, status: Status) -> None:
+        """Deliver a status update. A reliable update waits until the task's earlier ones are acknowledged."""
+        waiting = self._updates.get(status.task_id)
+        if not status.update_id:
+            if not status.agent_id:
+                status = replace(status, agent_id=self._tasks.agent_of(status.task_id))
+            if self._tasks.update(status):
+                if status.reason is Reason.RECONCILIATION and status.state not in LOST_STATES and waiting:
+                    status = replace(status, state=waiting[0].state)  # as in Mesos: the unacknowledged state
+                self._proxy.tell_status(ctx, status)
+            return
+        if not self._deliveries.follows(status.after_update_id):
+            return
+        if not self._deliveries.is_new(status.update_id):
+            if self._deliveries.is_acknowledged(status.update_id):
+                self._proxy.acknowledge(ctx, status)
+            return
+        starts = status.state is TaskState.RUNNING and (self._is_known or self._tasks.is_staging(status.task_id))
+        status = self._tasks.with_notice(status)
+        self._tasks.update(status)
+        waiting = self._updates.setdefault(status.task_id, deque())
+        if starts and not (waiting or status.executor_id or status.changed_check):
+            waiting.append(replace(status, state=TaskState.STARTING, message="", update_id=status.update_id + STARTING))
+        waiting.append(status)
+        if uuid_of(waiting[0].update_id) not in self._told:
+            self._next_update(ctx, status.task_id)
+
+    def _next_update(self, ctx: Context, task_id: TaskId) -> None:
+        status = self._updates[task_id][0]
+        uuid = uuid_of(status.update_id)
+        self._told[uuid] = (status, ctx.now_us)
+        if not self._repeat_armed:
+            self._repeat_armed = True
+            ctx.set_timer(REPEAT_TIMER, REPEAT_US)
+        if status.state is TaskState.KILLING and not self._proxy.has.task_killing_state:
+            self.acknowledged(ctx, task_id, uuid)
+        else:
+            self._proxy.tell_status(ctx, status)
+
+    def repeat(self, ctx: Context) -> None:
+        """Send the overdue updates again. Call this when REPEAT_TIMER fires."""
+        for status, sent_us in list(self._told.values()):
+            if ctx.now_us >= sent_us + REPEAT_US:
+                self._next_update(ctx, status.task_id)
+        self._repeat_armed = bool(self._told)
+        if self._repeat_armed:
+            ctx.set_timer(REPEAT_TIMER, SECOND_US)
+
+    def acknowledged(self, ctx: Context, task_id: str, uuid: bytes) -> None:
+        """Forward an acknowledgement and deliver the task's next update. An unknown uuid is ignored."""
+        status, _ = self._told.get(uuid, (None, 0))
+        if status is None or status.task_id != task_id:
+            return
+        del self._told[uuid]
+        if not status.update_id.endswith(STARTING):
+            self._deliveries.acknowledge(status.update_id)
+            self._proxy.acknowledge(ctx, status)
+        waiting = self._updates[status.task_id]
+        waiting.popleft()
+        if waiting:
+            self._next_update(ctx, status.task_id)
+        else:
+            del self._updates[status.task_id]
+
+
+# -- offers that wait to be checked against the region and the constraints ---------------------------------------------
+
+OFFERS_TIMER = "offers"
+PAUSE_US = 5_000
+"""Pause after MAX_CONSTRAINTS evaluations, in which the gateway serves its other clients."""
+
+
+class OfferQueue:
+    """Delivers or declines offers. `master` is the gateway's mesos.v1.MasterInfo."""
+
+    def __init__(self, proxy: HttpFramework, master: Json, constraints: OfferConstraints) -> None:
+        self._proxy = proxy
+        self._master = master
+        self.constraints = constraints
+        self.waiting: dict[str, Offer] = {}
+        """By id; at most the framework's outstanding offers."""
+
+    def deliver(self, ctx: Context, has: Capabilities) -> None:
+        """Handle the oldest waiting offers, and set OFFERS_TIMER if some remain."""
+        proxy, count, offers = self._proxy, self.constraints.count, []
+        for offer in list(islice(self.waiting.values(), MAX_CONSTRAINTS // count if count else None)):
+            del self.waiting[offer.offer_id]
+            # Without the master's domain, a scheduler could not tell which region is local.
+            domain = domain_field(offer.attributes) if "domain" in self._master else {}
+            remote = domain and not has.region_aware and is_remote(offer.attributes, self._master)
+            if remote or self.constraints.excludes(offer):
+                reason = REMOTE if remote else EXCLUDED
+                proxy.tell(ctx, Decline(proxy.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), reason))
+            else:
+                proxy.offers[offer.offer_id] = offer
+                offers.append(offer_json(offer, proxy.framework_id, has) | domain)
+        if offers:
+            proxy.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
+        if self.waiting:
+            ctx.set_timer(OFFERS_TIMER, PAUSE_US)
+
+
+# -- the client's calls ------------------------------------------------------------------------------------------------
+
+MAX_REFUSE_MS = 365 * 24 * 3_600 * 1_000
+MAX_GROUPS = MAX_FEW - 1
+"""Each group is one operation of an Accept, and the other tasks are one more."""
+MAX_ERROR_CHARS = 500
+"""An error's text can quote the call, and is sent for each of its tasks or operations."""
+
+
+class Calls:
+    """Translates calls into messages to the leader. Call types without a method are only logged."""
+
+    def __init__(self, proxy: HttpFramework) -> None:
+        self.proxy = proxy
+        self._do: dict[str, Callable[[Context, Json], None]] = {
+            "SUBSCRIBE": self._subscribe,
+            "ACCEPT": self._accept,
+            "DECLINE": self._decline,
+            "ACCEPT_INVERSE_OFFERS": lambda ctx, call: self._answer_inverse_offers(ctx, call, accept=True),
+            "DECLINE_INVERSE_OFFERS": lambda ctx, call: self._answer_inverse_offers(ctx, call, accept=False),
+            "REVIVE": lambda ctx, call: proxy.suppress(ctx, _roles(call), suppressed=False),
+            "SUPPRESS": lambda ctx, call: proxy.suppress(ctx, _roles(call), suppressed=True),
+            "KILL": self._kill,
+            "ACKNOWLEDGE": self._acknowledge,
+            "RECONCILE": self._reconcile,
+            "MESSAGE": self._message,
+            "SHUTDOWN": self._shutdown,
+            "TEARDOWN": lambda ctx, _call: proxy.tear_down(ctx),
+            "UPDATE_FRAMEWORK": lambda ctx, call: proxy.change_info(ctx, call["framework_info"], call),
+            "ACKNOWLEDGE_OPERATION_STATUS": self._acknowledge_operation,
+            "RECONCILE_OPERATIONS": self._reconcile_operations,
+        }
+
+    def carry_out(self, ctx: Context, call: Json) -> None:
+        """Carry out a call that has passed `check_call`."""
+        do = self._do.get(call["type"])
+        if do is not None:
+            do(ctx, call.get(call["type"].lower(), {}))
+        else:
+            ctx.warn("call_not_implemented", framework=self.proxy.framework_id, type=call["type"])
+
+    def _subscribe(self, ctx: Context, _call: Json) -> None:
+        """Repeat SUBSCRIBED: a native driver retries until it receives that event."""
+        self.proxy.greet(ctx)
+
+    # -- offers -------------------------------------------------------------------------------------------------------
+
+    def _accept(self, ctx: Context, call: Json) -> None:
+        """Forward the valid tasks and operations, report the others as errors, and decline the unused resources."""
+        ids = tuple(OfferId(one["value"]) for one in call.get("offer_ids", ()))
+        filters = _filters(call)
+        unknown = [OfferId(one[:MAX_NAME_CHARS]) for one in ids if one not in self.proxy.offers]
+        offers = [offer for one in ids if (offer := self.proxy.offers.pop(one, None)) is not None]
+        known = offers[0] if offers else None
+        if known is not None and len(offers) > 1:
+            known = replace(known, resources=total(offer.resources for offer in offers))
+        launches: list[Launch] = []
+        tasks: list[Task] = []
+        groups: list[Launch] = []
+        for operation in call.get("operations", ()):
+            kind = operation.get("type", "")
+            if kind == "LAUNCH":
+                for info in operation.get("launch", {}).get("task_infos", ()):
+                    task = self._task(ctx, info, known, operation)
+                    if task is not None:
+                        tasks.append(task)
+                        self._track(ctx, info)
+            elif kind == "LAUNCH_GROUP" and "launch_group" in operation:
+                groups += self._group(ctx, operation["launch_group"], known, len(launches) + len(groups))
+            elif change := self._operation(ctx, operation, known, unknown, len(launches) + len(groups)):
+                launches += (*_nonempty(tasks, groups), Launch((), preceded_by=change))
+                tasks, groups = [], []
+                known = known and replace(known, resources=known.resources.without(change.consumed) + change.result)
+        if launches := [*launches, *_nonempty(tasks, groups)]:
+            self.proxy.tell(ctx, Accept(self.proxy.framework_id, ids, tuple(launches), filters))
+        elif ids:
+            self.proxy.tell(ctx, Decline(self.proxy.framework_id, ids, filters))
+
+    def _answer_inverse_offers(self, ctx: Context, call: Json, accept: bool) -> None:
+        until_us = ctx.now_us + _filters(call).refuse_ms * 1_000
+        for offer_id in call.get("inverse_offer_ids", ()):
+            if agent_id := self.proxy.inverse_offers.take(offer_id["value"], until_us):
+                self.proxy.tell(ctx, AnswerInverseOffer(self.proxy.framework_id, agent_id, accept))
+
+    def _group(self, ctx: Context, operation: Json, offer: Offer | None, earlier: int) -> list[Launch]:
+        """Convert a task group. If it is invalid, send TASK_ERROR for all its tasks and return nothing."""
+        infos = operation["task_group"].get("tasks", ())
+        try:
+            if earlier >= MAX_GROUPS:
+                raise InvalidInput(f"One ACCEPT launches at most {MAX_GROUPS} task groups")
+            launch = group_of(operation, self.proxy.framework_id, offer, ctx.rng.randbytes(8).hex())
+        except InvalidInput as error:
+            for info in infos:
+                self._refuse(ctx, info, str(error), Reason.TASK_GROUP_INVALID)
+            return []
+        for info in infos:
+            self._track(ctx, info)
+        return [launch]
+
+    def _track(self, ctx: Context, info: Json) -> None:
+        notice = ""
+        if fields := ignored_fields(info):
+            ctx.warn("task_fields_ignored", framework=self.proxy.framework_id, fields=fields)
+            notice = f"Ignored, because this cluster does not support them: {fields}"
+        self.proxy.tasks.add(TaskId(info["task_id"]["value"]), AgentId(info["agent_id"]["value"]), notice)
+
+    def _task(self, ctx: Context, info: Json, offer: Offer | None, operation: Json) -> Task | None:
+        """Convert a TaskInfo. If it is invalid, send TASK_ERROR and return None."""
+        try:
+            if "id" in operation:
+                raise InvalidInput("The `id` field cannot be set on LAUNCH operations")
+            return offered_task(info, offer)
+        except InvalidInput as error:
+            self._refuse(ctx, info, str(error))
+            return None
+
+    def _refuse(self, ctx: Context, info: Json, text: str, reason: Reason = Reason.TASK_INVALID) -> None:
+        status = Status(
+            TaskId(info["task_id"]["value"]),
+            TaskState.ERROR,
+            Source.MASTER,
+            reason,
+            text[:MAX_ERROR_CHARS],
+            AgentId(info["agent_id"]["value"]),
+            timestamp_us=ctx.now_us,
+        )
+        self.proxy.tell_status(ctx, status)
+
+    def _operation(
+        self, ctx: Context, operation: Json, offer: Offer | None, unknown: list[OfferId], earlier: int
+    ) -> ResourceOperation | None:
+        """Convert an operation other than a launch. If it is invalid, report that if it has an id, and return None."""
+        kind, operation_id = operation.get("type", ""), OperationId(operation.get("id", {}).get("value", ""))
+        try:
+            if unknown:
+                raise InvalidInput(f"Operation attempted with invalid offers: Offer {unknown[0]} is no longer valid")
+            if kind not in KINDS:
+                raise InvalidInput(f"{kind or 'An operation without a type'} is not supported: there are no providers")
+            if earlier >= MAX_GROUPS - 1 or len(operation_id) > MAX_NAME_CHARS:
+                raise InvalidInput(f"One ACCEPT has at most {MAX_GROUPS - 1} operations, with ids of 255 characters")
+            known = Resources() if offer is None else offer.resources + offer.shared_volumes
+            return operation_of(KINDS[kind], operation.get(kind.lower(), {}), known, operation_id)
+        except InvalidInput as error:
+            text = str(error)[:MAX_ERROR_CHARS]
+            ctx.log("operation_refused", framework=self.proxy.framework_id, kind=kind, text=text)
+            if operation_id:
+                self.proxy.events(ctx, status_event(OperationStatus(operation_id, "ERROR", text)))
+            return None
+
+    def _decline(self, ctx: Context, call: Json) -> None:
+        ids = tuple(OfferId(one["value"]) for one in call.get("offer_ids", ()))
+        for one in ids:
+            self.proxy.offers.pop(one, None)
+        if ids:
+            self.proxy.tell(ctx, Decline(self.proxy.framework_id, ids, _filters(call)))
+
+    # -- tasks --------------------------------------------------------------------------------------------------------
+
+    def _kill(self, ctx: Context, call: Json) -> None:
+        """Kill a task. The call's grace period overrides the task's, as with Mesos' --http_command_executor."""
+        grace = call.get("kill_policy", {}).get("grace_period")
+        grace_ms = -1 if grace is None else duration_ms(grace)
+        agent_id = AgentId(call.get("agent_id", {}).get("value", ""))
+        kill = Kill(self.proxy.framework_id, TaskId(call["task_id"]["value"]), agent_id, grace_ms=grace_ms)
+        self.proxy.tasks.killed(kill)
+        self.proxy.tell(ctx, kill)
+
+    def _acknowledge(self, ctx: Context, call: Json) -> None:
+        self.proxy.updates.acknowledged(ctx, call["task_id"]["value"], call["uuid"])
+
+    def _reconcile(self, ctx: Context, call: Json) -> None:
+        tasks = tuple(
+            (TaskId(one["task_id"]["value"]), AgentId(one.get("agent_id", {}).get("value", "")))
+            for one in call.get("tasks", ())
+        )
+        self.proxy.tasks.reconciled([task_id for task_id, _ in tasks])
+        self.proxy.tell(ctx, Reconcile(self.proxy.framework_id, tasks))
+
+    def _acknowledge_operation(self, ctx: Context, call: Json) -> None:
+        agent_id, version = AgentId(call.get("agent_id", {}).get("value", "")), call["uuid"].decode(errors="replace")
+        self.proxy.tell(ctx, AcknowledgeOperation(self.proxy.framework_id, agent_id, version))
+
+    def _reconcile_operations(self, ctx: Context, call: Json) -> None:
+        asked = [
+            (OperationId(one["operation_id"]["value"]), AgentId(one.get("agent_id", {}).get("value", "")))
+            for one in call.get("operations", ())
+        ]
+        for at in range(0, len(asked) or 1, MAX_FEW):
+            self.proxy.tell(ctx, ReconcileOperations(self.proxy.framework_id, tuple(asked[at : at + MAX_FEW])))
+
+    def _message(self, ctx: Context, call: Json) -> None:
+        agent_id, executor_id = AgentId(call["agent_id"]["value"]), ExecutorId(call["executor_id"]["value"])
+        self.proxy.tell(ctx, ToExecutor(self.proxy.framework_id, agent_id, executor_id, call["data"]))
+
+    def _shutdown(self, ctx: Context, call: Json) -> None:
+        agent_id, executor_id = AgentId(call["agent_id"]["value"]), ExecutorId(call["executor_id"]["value"])
+        self.proxy.tell(ctx, StopExecutor(self.proxy.framework_id, agent_id, executor_id))
+
+
+def _nonempty(tasks: list[Task], groups: list[Launch]) -> list[Launch]:
+    return [launch for launch in (Launch(tuple(tasks)), *groups) if launch.tasks]
+
+
+def _filters(call: Json) -> Filters:
+    seconds = call.get("filters", {}).get("refuse_seconds")
+    if seconds is None:
+        return Filters(DEFAULT_REFUSE_MS)
+    return Filters(round(min(max(0.0, seconds) * 1_000, MAX_REFUSE_MS)))
+
+
+def _roles(call: Json) -> tuple[Role, ...]:
+    """Return the roles of a REVIVE or SUPPRESS call."""
+    return tuple(Role(role) for role in call.get("roles", ()))

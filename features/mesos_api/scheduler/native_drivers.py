@@ -1,14 +1,14 @@
 """Native drivers: `MesosSchedulerDriver` of C++, Java and Python 2, used by Marathon, Aurora, Chronos and Spark.
 
 A driver sends `POST /master/mesos.scheduler.Call` and receives messages at the address in its `Libprocess-From` header.
-Older drivers send one message type for each call instead (legacy_calls.py).
+Older drivers send one message type for each call instead.
 Like a v1 framework, each driver is served by one actor (http_framework.py).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from ....actors.actor import Context
@@ -16,17 +16,14 @@ from ....protocol.ids import Address
 from ....protocol.messages.gateway import FrameworkCall
 from ....protocol.messages.http import ClosePeer, HttpGone, HttpRequest, PeerGone
 from ....protocol.ownership import may_act_for
-from ...gateway.answers import answer
-from ...gateway.errors import CallError
+from ...gateway.answers import CallError, answer
 from ...gateway.routes import SCHEDULER, Route
 from ..conversion.translation import Json
-from ..encoding.calls import check_call
-from ..encoding.codec import read_protobuf
+from ..encoding.codec import check_call, read_protobuf
 from .admission import Admission
+from .event_channels import LIBPROCESS, MAX_PORT, DriverMessages
 from .http_framework import HttpFramework
-from .legacy_calls import LEGACY_CALLS
 from .subscription_rules import SubscribeRequest, owner_of, subscription_error
-from .voices import LIBPROCESS, MAX_PORT, DriverMessages
 
 CALL = "mesos.scheduler.Call"
 MAILBOX = "native-framework-"
@@ -74,7 +71,7 @@ class NativeDrivers:
         answer(ctx, request, 202, "")
 
     def _subscribe(self, ctx: Context, request: HttpRequest, peer: str, call: Json) -> None:
-        voice = DriverMessages(peer, f"master@{request.here}")
+        channel = DriverMessages(peer, f"master@{request.here}")
         info = call["subscribe"]["framework_info"]
         try:
             whose = owner_of(info, request.principal)
@@ -82,10 +79,10 @@ class NativeDrivers:
         except CallError as error:
             whose, problem = request.principal, str(error)
         if problem:
-            voice.say(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
+            channel.send(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
             return
         call.setdefault("framework_id", info.get("id", {}))
-        wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), driver=peer)
+        wanted = SubscribeRequest(request.exchange, call, whose, channel, self._master(request.here), driver=peer)
         name = f"{MAILBOX}{request.exchange}"
         self._admission.subscribe(Address(f"/{name}"), request, call)
         self._mailboxes[peer] = Address(f"/{name}")
@@ -102,3 +99,47 @@ class NativeDrivers:
         for peer in [peer for peer, known in self._mailboxes.items() if known == mailbox]:
             del self._mailboxes[peer]
             ctx.send(LIBPROCESS, ClosePeer(peer))
+
+
+# -- the messages that preceded `mesos.scheduler.Call` -----------------------------------------------------------------
+# mesos-go's v0 driver, pesos and Apache's driver before 0.24 send them. Apache's current driver sends one of them,
+# DeactivateFrameworkMessage, when it aborts. Source: Mesos src/master/master.cpp, `Master::initialize`.
+
+
+def _subscribe(message: Json) -> Json:
+    force = message.get("failover", False)
+    return {"type": "SUBSCRIBE", "subscribe": {"framework_info": message["framework"], "force": force}}
+
+
+def _as_call(kind: str) -> Callable[[Json], Json]:
+    """Return the translation of a message whose fields have the names of the call's fields."""
+    return lambda message: {"type": kind, "framework_id": message["framework_id"], kind.lower(): message}
+
+
+def _launch(message: Json) -> Json:
+    """A launch without tasks declines the offers, as does an ACCEPT."""
+    launch = {"type": "LAUNCH", "launch": {"task_infos": message.get("tasks", [])}}
+    return _as_call("ACCEPT")(message | {"operations": [launch]})
+
+
+def _reconcile(message: Json) -> Json:
+    return _as_call("RECONCILE")(message | {"tasks": message.get("statuses", [])})
+
+
+LEGACY_CALLS: Mapping[str, Callable[[Json], Json]] = {
+    f"mesos.internal.{name}Message": translate
+    for name, translate in {
+        "RegisterFramework": _subscribe,
+        "ReregisterFramework": _subscribe,
+        "UnregisterFramework": _as_call("TEARDOWN"),
+        "DeactivateFramework": _as_call("SUPPRESS"),
+        "LaunchTasks": _launch,
+        "ReviveOffers": _as_call("REVIVE"),
+        "KillTask": _as_call("KILL"),
+        "StatusUpdateAcknowledgement": _as_call("ACKNOWLEDGE"),
+        "FrameworkToExecutor": _as_call("MESSAGE"),
+        "ReconcileTasks": _reconcile,
+        "ResourceRequest": _as_call("REQUEST"),
+    }.items()
+}
+"""The function that returns the mesos.v1.scheduler.Call of a decoded message, by message type."""

@@ -12,14 +12,13 @@ from ....actors.actor import Context
 from ....protocol.ids import Address, FrameworkId, Principal
 from ....protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
 from ....protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
-from ...gateway.answers import HTTP, answer
-from ...gateway.errors import CallError
+from ...gateway.answers import HTTP, CallError, answer
 from ..conversion.translation import Json, shown_uuid
-from ..encoding.media_types import READERS, accepted_kind, check_post
+from ..encoding.codec import READERS, accepted_kind, check_post
 from .admission import Admission
+from .event_channels import EventStream
 from .http_framework import HttpFramework
 from .subscription_rules import SubscribeRequest, check_owner, owner_of, subscription_error, update_error
-from .voices import EventStream
 
 MAX_REMOVED = 1_000
 """Limit on remembered ids of disconnected frameworks; the oldest is forgotten."""
@@ -97,13 +96,15 @@ class SchedulerApi:
         whose = owner_of(info, request.principal)
         stream_id = shown_uuid(ctx.rng.randbytes(16))
         problem = subscription_error(info, call["subscribe"])
-        voice = EventStream(request.exchange, kind, stream_id)
+        channel = EventStream(request.exchange, kind, stream_id)
         if problem:
-            voice.begin(ctx)
-            voice.say(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
+            channel.begin(ctx)
+            channel.send(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
             return
         is_known = not here or here in self._open or here in self._away
-        wanted = SubscribeRequest(request.exchange, call, whose, voice, self._master(request.here), stream_id, is_known)
+        wanted = SubscribeRequest(
+            request.exchange, call, whose, channel, self._master(request.here), stream_id, is_known
+        )
         name = f"{MAILBOX}{request.exchange}"
         self._admission.charge(ctx, request)
         self._admission.subscribe(Address(f"/{name}"), request, call)

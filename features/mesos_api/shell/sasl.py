@@ -26,16 +26,16 @@ import msgspec
 from ....protocol.ids import Principal
 from ....protocol.messages.http import ClosePeer, HttpResponse, PeerGone, PeerMessage
 from ....transport.security import ANONYMOUS
-from ...gateway.answers import HTTP
+from ...gateway.answers import HTTP, CallError
 from ...gateway.shell.credentials import PROXY_HEADERS, SASL_SUFFIX, Credentials
 from ...gateway.shell.driver_marks import DriverMarks
 from ...gateway.shell.fair_queue import FairQueue
 from ...gateway.shell.http_connection import HttpConnection, Request
 from ...gateway.shell.http_server import HttpServer
 from ..conversion.translation import Json
-from ..encoding.codec import CallError, read_protobuf, write_protobuf
+from ..encoding.codec import read_protobuf, write_protobuf
+from ..scheduler.event_channels import LIBPROCESS, MAX_PORT
 from ..scheduler.native_drivers import PEER as DRIVER
-from ..scheduler.voices import LIBPROCESS, MAX_PORT
 
 PREFIX = b"/master/mesos.internal.Authenticat"
 MECHANISM = "CRAM-MD5"

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.gateway.mirroring.mirror_events import Event
+from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
 from mesos_actor.protocol.messages.watching import Changes
 from mesos_actor.simulation.checks.mirror import differences
 from tests.actors.master_world import World

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.access import client_changes
 from mesos_actor.actors.master_parts.change_feed import changes
-from mesos_actor.features.page import budget, server, views
-from mesos_actor.features.page.sight import Sight
+from mesos_actor.features.page import server, views
+from mesos_actor.features.page import server as budget
 from mesos_actor.features.page.tiles import Tiles
+from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
@@ -106,7 +107,7 @@ def with_nameless_tasks(whole: Changes, *more: Any) -> Changes:
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "key", "invariant"),
     [
-        (Sight, "sees", lambda self, framework_id: True, "", "page-hides-other-teams"),
+        (Visibility, "sees", lambda self, framework_id: True, "", "page-hides-other-teams"),
         (changes, "for_client", lambda changes, *_: changes, "ann", "teams-see-only-their-own"),
         (changes, "for_client", with_nameless_tasks, "ann", "teams-see-only-their-own: .* single tasks"),
         (client_changes, "_usage", lambda _cluster, agent_id: UsageRow(agent_id), "ann", "page-equals-leader"),
@@ -136,7 +137,7 @@ def test_a_client_is_sent_no_hidden_names_and_starts_anew_when_the_table_changes
     assert page.read()["view"]["frameworks"] == []
     assert "secret-" not in str(feed) and "bob" not in str(feed)
     assert not any(one.tasks or one.offers or one.no_offers for one in feed)
-    assert [tile[5:] for tile in page.tiles.values()] == [[3, [["", 3, 384, 0]]]]
+    assert [tile[5:] for tile in page.tiles.values()] == [[4, [["", 4, 512, 0]]]]
 
 
 @pytest.mark.parametrize("max_past", [changes.MAX_PAST_FRAMEWORKS, 0])

@@ -77,7 +77,7 @@ class SharingProcess:
         self._silent = Handshakes(limit)
         #: Newcomers whose dispatch must be retried, by descriptor.
         self._held: dict[int, Newcomer] = {}
-        self._offer_again_s = 0.0
+        self._retry_s = 0.0
         self._gateways: dict[int, socket.socket] = {}
         #: When to resume accepting after descriptors ran out; 0 while accepting.
         self._accept_again_s = 0.0
@@ -97,19 +97,19 @@ class SharingProcess:
                 if end is not None:
                     self._relay.on_event(end, events)  # first: nearly all events are of this kind
                 elif descriptor in self._newcomers:
-                    self._look_at(self._newcomers[descriptor])
+                    self._peek(self._newcomers[descriptor])
                 elif descriptor == self._public.fileno():
                     self._accept()
                 elif descriptor == self._control.fileno():
                     self._finish()
                     return
                 elif descriptor == self._gateways_in.fileno():
-                    self._meet_gateway()
+                    self._accept_gateway()
                 elif descriptor in self._gateways:
-                    self._lose_gateway(descriptor)
+                    self._drop_gateway(descriptor)
             self._on_time()
 
-    # -- who comes --------------------------------------------------------------------------------------------------
+    # -- new clients ------------------------------------------------------------------------------------------------
 
     def _accept(self) -> None:
         for _ in range(ACCEPTS_A_TURN):
@@ -134,9 +134,9 @@ class SharingProcess:
             if self._silent.accepted(descriptor):
                 self._close_oldest(len(self._silent.surplus()))
             if descriptor in self._newcomers:
-                self._look_at(newcomer)
+                self._peek(newcomer)
 
-    def _look_at(self, newcomer: Newcomer) -> None:
+    def _peek(self, newcomer: Newcomer) -> None:
         """Peek at the first byte and dispatch the connection."""
         if newcomer.first:
             return  # a stale event
@@ -151,7 +151,7 @@ class SharingProcess:
             return
         # Unregister now: epoll keeps reporting a closed descriptor while another process holds a copy.
         self._epoll.unregister(newcomer.socket)
-        if not self._give(newcomer):
+        if not self._dispatch(newcomer):
             self._held[newcomer.socket.fileno()] = newcomer
 
     def _forget(self, newcomer: Newcomer) -> socket.socket:
@@ -161,11 +161,11 @@ class SharingProcess:
         del self._newcomers[descriptor]
         return newcomer.socket
 
-    def _give(self, newcomer: Newcomer) -> bool:
+    def _dispatch(self, newcomer: Newcomer) -> bool:
         """Dispatch the connection. Returns False if the receiver cannot take it now."""
-        return self._give_to_master(newcomer) if newcomer.first == ZMTP else self._give_to_gateway(newcomer)
+        return self._pass_to_master(newcomer) if newcomer.first == ZMTP else self._pass_to_gateway(newcomer)
 
-    def _give_to_master(self, newcomer: Newcomer) -> bool:
+    def _pass_to_master(self, newcomer: Newcomer) -> bool:
         inner = None
         try:
             inner = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
@@ -182,13 +182,13 @@ class SharingProcess:
         self._relay.join(self._forget(newcomer), inner)
         return True
 
-    def _give_to_gateway(self, newcomer: Newcomer) -> bool:
+    def _pass_to_gateway(self, newcomer: Newcomer) -> bool:
         for descriptor, gateway in list(self._gateways.items()):
             try:
                 socket.send_fds(gateway, [b"\0"], [newcomer.socket.fileno()])
             except OSError as error:
                 if error.errno not in _NO_ROOM:
-                    self._lose_gateway(descriptor)
+                    self._drop_gateway(descriptor)
                 continue
             self._forget(newcomer).close()
             return True
@@ -196,15 +196,15 @@ class SharingProcess:
 
     # -- gateways ---------------------------------------------------------------------------------------------------
 
-    def _meet_gateway(self) -> None:
+    def _accept_gateway(self) -> None:
         with contextlib.suppress(OSError):  # the gateway has gone, or stays queued until a descriptor is free
             gateway, _ = self._gateways_in.accept()
             gateway.setblocking(False)
             self._gateways[gateway.fileno()] = gateway
             self._epoll.register(gateway, select.EPOLLIN)
-            self._offer_again_s = 0.0
+            self._retry_s = 0.0
 
-    def _lose_gateway(self, descriptor: int) -> None:
+    def _drop_gateway(self, descriptor: int) -> None:
         """Drop a gateway. Gateways never write, so a readable socket means that it has exited."""
         self._gateways.pop(descriptor).close()
 
@@ -227,15 +227,15 @@ class SharingProcess:
         if self._accept_again_s and now_s >= self._accept_again_s:
             self._accept_again_s = 0.0
             self._epoll.register(self._public, select.EPOLLIN)
-        if self._held and now_s >= self._offer_again_s:
-            self._offer_again_s = now_s + RETRY_S
+        if self._held and now_s >= self._retry_s:
+            self._retry_s = now_s + RETRY_S
             for newcomer in list(self._held.values()):
-                self._give(newcomer)
+                self._dispatch(newcomer)
         while self._newcomers:
             oldest = next(iter(self._newcomers.values()))
             if now_s - oldest.since_s < SILENT_S:
                 break
-            self._turn_away(oldest)
+            self._close_timed_out(oldest)
         if self._closed and now_s >= self._report_s:
             self._report_s = now_s + REPORT_S
             with contextlib.suppress(OSError):  # the master is busy: drop this report
@@ -251,7 +251,7 @@ class SharingProcess:
     def _count(self, why: str) -> None:
         self._closed[why] = self._closed.get(why, 0) + 1
 
-    def _turn_away(self, newcomer: Newcomer) -> None:
+    def _close_timed_out(self, newcomer: Newcomer) -> None:
         """Close a connection that timed out. An HTTP client gets 503 first."""
         connection = self._forget(newcomer)
         if newcomer.first:

@@ -137,7 +137,7 @@ class SharedPort:
         except OSError:
             data = b""
         if data:
-            self._tell(data.decode())
+            self._log_closed(data.decode())
             return
         asyncio.get_running_loop().remove_reader(self._control)
         self._control.close()
@@ -149,7 +149,7 @@ class SharedPort:
         self._log.event("error", "port_sharing_ended", {"port": self.port, "status": status, "text": text})
         self._start_later()
 
-    def _tell(self, closed: str) -> None:
+    def _log_closed(self, closed: str) -> None:
         for item in closed.split():
             why, _, count = item.partition("=")
             fields = {"port": self.port, "count": int(count), "text": _CLOSED[why]}

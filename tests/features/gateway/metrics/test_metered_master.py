@@ -10,7 +10,8 @@ from mesos_actor.actors.master import Master
 from mesos_actor.actors.metrics.series import Histogram, series, series_lines
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
-from mesos_actor.features.mesos_api.master import cluster_series, metrics
+from mesos_actor.features.mesos_api.master import metrics
+from mesos_actor.features.mesos_api.master import metrics as cluster_series
 from mesos_actor.protocol.ids import OfferId, OperationId
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Decline, Teardown

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.gateway.mirroring.mirror_events import (
+from mesos_actor.features.gateway.mirroring.mirror import (
     Event,
     FrameworkAdded,
     FrameworkRemoved,
     FrameworkUpdated,
+    Mirror,
     Restarted,
     TaskAdded,
     TaskUpdated,

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from mesos_actor.features.gateway.shell import accounts, http_server
+from mesos_actor.features.gateway.shell import http_server
+from mesos_actor.features.gateway.shell import http_server as accounts
 from mesos_actor.features.gateway.shell.fair_queue import FairQueue
 from mesos_actor.features.gateway.shell.http_server import HttpServer
 from mesos_actor.protocol.ids import Principal

@@ -13,7 +13,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from mesos_actor.features.gateway.shell import accounts, handshakes, socket_holders
+from mesos_actor.features.gateway.shell import http_server as accounts
+from mesos_actor.features.gateway.shell import socket_holders
+from mesos_actor.features.gateway.shell import tls as handshakes
 from mesos_actor.features.gateway.shell.origins import origin_of
 from mesos_actor.features.gateway.shell.socket_holders import Endpoints, SocketHolders
 from mesos_actor.protocol.ids import ContainerId, Principal

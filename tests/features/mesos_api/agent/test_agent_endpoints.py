@@ -16,8 +16,7 @@ from msgspec.structs import replace
 from mesos_actor.features.mesos_api.agent import files
 from mesos_actor.features.mesos_api.agent.native_executors import RECEIVED
 from mesos_actor.features.mesos_api.encoding import schema
-from mesos_actor.features.mesos_api.encoding.codec import records
-from mesos_actor.features.mesos_api.encoding.media_types import WRITERS
+from mesos_actor.features.mesos_api.encoding.codec import WRITERS, records
 from mesos_actor.features.mesos_api.http_agent import AgentApis
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.http import HttpRequest

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.features.mesos_api.agent.event_backlog import MAX_WAITING_BYTES, BacklogTotal, EventBacklog
+from mesos_actor.features.mesos_api.agent.executor_events import MAX_WAITING_BYTES, BacklogTotal, EventBacklog
 
 
 def test_backlogs_are_full_together_until_their_messages_have_gone() -> None:

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.agent_parts.executors import IMPOSTOR, Executors
-from mesos_actor.features.mesos_api.agent import event_backlog, executor_api
+from mesos_actor.features.mesos_api.agent import executor_api
+from mesos_actor.features.mesos_api.agent import executor_events as event_backlog
 from mesos_actor.features.mesos_api.encoding.codec import write_protobuf
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.agent_api import HttpDrained

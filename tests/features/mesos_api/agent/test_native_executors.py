@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.mesos_api.agent import event_backlog, native_executors
+from mesos_actor.features.mesos_api.agent import executor_events as event_backlog
+from mesos_actor.features.mesos_api.agent import native_executors
 from mesos_actor.features.mesos_api.agent.native_executors import NativeExecutors
 from mesos_actor.features.mesos_api.encoding.codec import write_protobuf
 from mesos_actor.protocol.task_state import TaskState

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.features.mesos_api.conversion.check_translation import (
+from mesos_actor.features.mesos_api.conversion.translation import (
     Json,
     check_json,
     check_of,

@@ -9,7 +9,7 @@ import pytest
 from mesos_actor.features.mesos_api.conversion.container_translation import container_json, ignored_fields
 from mesos_actor.features.mesos_api.conversion.translation import Json, command_of
 from mesos_actor.features.mesos_api.encoding.codec import read_protobuf, write_protobuf
-from mesos_actor.features.mesos_api.encoding.structs import normal
+from mesos_actor.features.mesos_api.encoding.schema import normal
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import RLimit
 from mesos_actor.protocol.validation.capabilities import DOCKER, remaining

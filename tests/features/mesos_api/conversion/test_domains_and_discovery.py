@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.mesos_api.conversion.domains import domain_field
+from mesos_actor.features.mesos_api.conversion.translation import domain_field
 from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.testing import cluster
 from tests.features.mesos_api.mesos_client import Client

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.gateway.errors import CallError
+from mesos_actor.features.gateway.answers import CallError
 from mesos_actor.features.mesos_api.encoding import codec, wire
-from mesos_actor.features.mesos_api.encoding.structs import MAX_ITEMS
+from mesos_actor.features.mesos_api.encoding.schema import MAX_ITEMS
 from mesos_actor.protocol.errors import LocalError
 
 FRAMEWORK = {"user": "root", "name": "n"}

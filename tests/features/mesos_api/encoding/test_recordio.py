@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.features.gateway.errors import CallError
+from mesos_actor.features.gateway.answers import CallError
 from mesos_actor.features.mesos_api.encoding import codec
 from mesos_actor.features.mesos_api.encoding.recordio import MAX_RECORD_BYTES, RecordReader, record
 

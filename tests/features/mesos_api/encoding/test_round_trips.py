@@ -12,11 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesos_actor.features.gateway.errors import CallError
-from mesos_actor.features.mesos_api.encoding import json_reader, json_writer, wire
-from mesos_actor.features.mesos_api.encoding.codec import read_json, read_protobuf
-from mesos_actor.features.mesos_api.encoding.schema import INTEGERS, Enum, Field, Message, message
-from mesos_actor.features.mesos_api.encoding.structs import normal
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.mesos_api.encoding import json_reader, wire
+from mesos_actor.features.mesos_api.encoding.codec import read_json, read_protobuf, write_json
+from mesos_actor.features.mesos_api.encoding.schema import INTEGERS, Enum, Field, Message, message, normal
 
 TEXT = st.text(st.characters(codec="utf-8"), max_size=5)
 SCALARS: dict[str, st.SearchStrategy[Any]] = {
@@ -68,7 +67,7 @@ def test_json_and_protobuf_say_the_same(drawn: tuple[str, dict[str, Any]]) -> No
     kind, value = drawn
     whole = normal(kind, value)
 
-    assert json_reader.read(kind, json_writer.write(kind, value)) == whole
+    assert json_reader.read(kind, write_json(kind, value)) == whole
     assert wire.read(kind, wire.write(kind, value)) == whole
 
 
@@ -76,7 +75,7 @@ def test_json_and_protobuf_say_the_same(drawn: tuple[str, dict[str, Any]]) -> No
 @given(ANY_MESSAGE)
 def test_the_long_way_of_reading_json_ends_where_the_short_one_does(drawn: tuple[str, dict[str, Any]]) -> None:
     kind, value = drawn
-    body = json_writer.write(kind, value)
+    body = write_json(kind, value)
     unknown = body[:-1] + b"," * (len(body) > 2) + b'"unheard_of":1}'
 
     assert json_reader.read(kind, unknown) == json_reader.read(kind, body)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.page.usage import SAMPLE_US
+from mesos_actor.features.page.tiles import SAMPLE_US
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.master_world import task

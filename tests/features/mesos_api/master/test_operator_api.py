@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.mesos_api.encoding.codec import read_json, read_protobuf, write_protobuf
-from mesos_actor.features.mesos_api.encoding.media_types import PROTOBUF
+from mesos_actor.features.mesos_api.encoding.codec import PROTOBUF, read_json, read_protobuf, write_protobuf
 from mesos_actor.features.mesos_api.master import event_streams
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.task_state import TaskState

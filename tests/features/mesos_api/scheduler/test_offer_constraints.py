@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.features.mesos_api.conversion.translation import Json
-from mesos_actor.features.mesos_api.scheduler import offer_queue
+from mesos_actor.features.mesos_api.scheduler import http_framework as offer_queue
 from mesos_actor.testing import cluster
 from tests.features.mesos_api.mesos_client import Client
 

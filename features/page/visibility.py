@@ -10,7 +10,7 @@ OTHERS = ""
 """The role under which the use of all hidden roles is summed."""
 
 
-class Sight:
+class Visibility:
     """A principal's view of `state`, valid until the state changes."""
 
     def __init__(self, state: MirroredState, principal: str) -> None:

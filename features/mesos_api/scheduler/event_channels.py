@@ -14,8 +14,8 @@ from ....protocol.ids import local
 from ....protocol.messages.http import ClosePeer, HttpChunks, HttpResponse, PeerMessage
 from ...gateway.answers import HTTP
 from ..conversion.translation import Json
-from ..encoding.codec import record, write_protobuf
-from ..encoding.media_types import WRITERS
+from ..encoding.codec import WRITERS, write_protobuf
+from ..encoding.recordio import record
 
 LIBPROCESS = local("libprocess")
 """The port that sends to native drivers."""
@@ -24,13 +24,13 @@ AWAY = "slave(1)@0.0.0.0:1"
 """Placeholder pid of an agent that was never offered to this driver. Drivers only acknowledge updates with a pid."""
 
 
-class Voice(Protocol):
+class EventChannel(Protocol):
     """A channel that delivers mesos.v1.scheduler.Event messages to a framework."""
 
     def begin(self, ctx: Context) -> None:
         """Open the channel, before the first event."""
 
-    def say(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
+    def send(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
         """Send `events`; `last` closes the channel."""
 
 
@@ -46,7 +46,7 @@ class EventStream:
         headers = (("Mesos-Stream-Id", self._stream_id), ("Content-Type", self._kind))
         ctx.send(HTTP, HttpResponse(self._exchange, 200, headers, more=True))
 
-    def say(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
+    def send(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
         write = WRITERS[self._kind]
         chunks = tuple(record(write("scheduler.Event", event)) for event in events)
         ctx.send(HTTP, HttpChunks(self._exchange, chunks, last))
@@ -65,7 +65,7 @@ class DriverMessages:
     def begin(self, ctx: Context) -> None:
         """Do nothing: the connection is opened by the first message."""
 
-    def say(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
+    def send(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
         for event in events:
             found = self._message(event)
             if found is not None:

@@ -1,0 +1,222 @@
+"""Hosts and quotas in Mesos' operator API: calls become orders for the leader, and the state becomes messages."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from ....actors.sharing.consumption import capacity
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import AgentId, OperationId, Role, role_error
+from ....protocol.messages.bounds import MAX_FEW
+from ....protocol.messages.clients import Order
+from ....protocol.messages.hosts import (
+    ChangeMaintenance,
+    CordonAgent,
+    Drain,
+    MachineId,
+    Maintenance,
+    MaintenanceWindow,
+    UncordonAgent,
+)
+from ....protocol.messages.quotas import Quota, UpdateQuotas
+from ....protocol.messages.values import Unavailability
+from ....protocol.messages.watching import AgentRow
+from ....protocol.resources.bundle import MAX_SCALAR_MILLI, MILLI
+from ....protocol.validation.hosts import MAX_DRAIN_MS, NOT_CORDONED, canonical, check_maintenance, machine_ids
+from ....protocol.validation.quotas import INVALID, overcommitment, quota_error, updated
+from ...gateway.answers import CallError
+from ...gateway.mirroring.mirrored_state import MirroredState
+from ..conversion.terms import COUNTED_OUT
+from ..conversion.translation import Json, unavailability_json
+
+AGENT_CALLS = ("DEACTIVATE_AGENT", "DRAIN_AGENT", "REACTIVATE_AGENT")
+ACTIONS = {"UPDATE_MAINTENANCE_SCHEDULE": "replace", "START_MAINTENANCE": "down", "STOP_MAINTENANCE": "up"}
+HOST_CALLS = (*AGENT_CALLS, *ACTIONS)
+_NO_ID = OperationId("")
+
+
+def host_order(state: MirroredState, kind: str, call: Json) -> Order:
+    """Return the request for one of HOST_CALLS. Raises CallError (400) if the call is invalid."""
+    if kind in ACTIONS:
+        return _change(ACTIONS[kind], call)
+    agent_id = AgentId(call["agent_id"]["value"])
+    if agent_id not in state.agents or state.agents[agent_id].row.state == "gone":
+        raise CallError(400, NOT_CORDONED if kind == "REACTIVATE_AGENT" else "Unknown agent")
+    if kind == "REACTIVATE_AGENT":
+        return UncordonAgent(_NO_ID, agent_id)
+    return CordonAgent(_NO_ID, agent_id, drain=_drain(call) if kind == "DRAIN_AGENT" else None)
+
+
+def _drain(call: Json) -> Drain:
+    grace_ms = -1
+    if (grace := call.get("max_grace_period")) is not None:
+        grace_ms = grace.get("seconds", 0) * 1_000 + grace.get("nanos", 0) // 1_000_000
+        if not 0 <= grace_ms <= MAX_DRAIN_MS:
+            raise CallError(400, f"'max_grace_period' is {grace_ms} ms; give a time from 0 to 365 days")
+    return Drain(max_grace_ms=grace_ms, mark_gone=call.get("mark_gone", False))
+
+
+def _change(action: str, call: Json) -> ChangeMaintenance:
+    windows = tuple(map(_window, call.get("schedule", {}).get("windows", ())))
+    machines = _machines(call.get("machines", ()))
+    try:  # the leader could not decode an oversized request
+        check_maintenance(Maintenance((MaintenanceWindow(machines, Unavailability(0)),) if machines else windows))
+    except InvalidInput as error:
+        raise CallError(400, str(error)) from None
+    return ChangeMaintenance(_NO_ID, action, windows, machines)
+
+
+def _window(window: Json) -> MaintenanceWindow:
+    when = window["unavailability"]
+    period = Unavailability(when["start"]["nanoseconds"], when.get("duration", {}).get("nanoseconds"))
+    return MaintenanceWindow(_machines(window.get("machine_ids", ())), period)
+
+
+def _machines(machines: Iterable[Json]) -> tuple[MachineId, ...]:
+    return tuple(MachineId(one.get("hostname", ""), one.get("ip", "")) for one in machines)
+
+
+# -- quotas ------------------------------------------------------------------------------------------------------------
+
+QUOTA_CALLS = ("UPDATE_QUOTA", "SET_QUOTA", "REMOVE_QUOTA")
+_SET_FAILED = "Failed to validate set quota request: "
+
+
+def quota_order(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
+    """The order for one of QUOTA_CALLS. Raises CallError if the call is invalid. A REMOVE_QUOTA that came by `/quota`
+    has its `path`."""
+    if kind == "SET_QUOTA":
+        return _set_quota(state, call["quota_request"])
+    if kind == "REMOVE_QUOTA":
+        if call["role"] not in state.quotas:
+            path = f" for path '{call['path']}'" if "path" in call else ""
+            raise CallError(400, f"Failed to remove quota{path}: Role '{call['role']}' has no quota set")
+        return UpdateQuotas(_NO_ID, (Quota(call["role"]),))
+    configs = call.get("quota_configs", ())
+    if len(configs) > MAX_FEW:
+        raise CallError(400, f"{INVALID}{len(configs)} configs are too many; send at most {MAX_FEW} in one call")
+    quotas = tuple(
+        _checked(Quota(Role(one["role"]), _milli(one.get("guarantees", {})), _milli(one.get("limits", {}))), INVALID)
+        for one in configs
+    )
+    return UpdateQuotas(_NO_ID, quotas, call.get("force", False))
+
+
+def _set_quota(state: MirroredState, request: Json) -> UpdateQuotas:
+    """The older call: the guarantee is also the limit, and an existing quota is not replaced."""
+    role, scalars = Role(request.get("role", "")), {}
+    if problem := role_error(role):
+        raise CallError(400, f"{_SET_FAILED}QuotaInfo with invalid role: {problem}")
+    for one in request.get("guarantee", ()):
+        if one.keys() & {"reservation", "reservations", "disk", "revocable"} or one.get("role", "*") != "*":
+            raise CallError(400, f"{_SET_FAILED}QuotaInfo must contain only plain, unreserved resources")
+        if "scalar" not in one:
+            raise CallError(400, f"{_SET_FAILED}QuotaInfo must not include non-scalar resources")
+        if one["name"] in scalars:
+            raise CallError(400, f"{_SET_FAILED}QuotaInfo contains duplicate resource name '{one['name']}'")
+        scalars[one["name"]] = one["scalar"]
+    if not scalars:
+        raise CallError(400, f"{_SET_FAILED}QuotaInfo with empty 'guarantee'")
+    if role in state.quotas:
+        raise CallError(400, f"{_SET_FAILED}Cannot set quota for role '{role}' which already has quota")
+    quota, force = _checked(Quota(role, _milli(scalars), _milli(scalars)), _SET_FAILED), request.get("force", False)
+    total = capacity(one.row.total for one in state.agents.values() if one.row.state not in COUNTED_OUT)
+    if not force and (text := overcommitment(updated(state.quotas, (quota,)).values(), total)):
+        raise CallError(
+            409, f"Quota guarantees overcommit the cluster (use 'force' to bypass this check): Total {text}"
+        )
+    return UpdateQuotas(_NO_ID, (quota,), force)
+
+
+def _checked(quota: Quota, prefix: str) -> Quota:
+    if problem := quota_error(quota):
+        raise CallError(400, prefix + problem)
+    return quota
+
+
+def _milli(scalars: Mapping[str, Json]) -> dict[str, int]:
+    """Thousandths by name. What is not a number in range becomes an amount that validation refuses."""
+    values = {name: scalar["value"] * MILLI for name, scalar in scalars.items()}
+    return {name: round(value) if math.isfinite(value) else MAX_SCALAR_MILLI + 1 for name, value in values.items()}
+
+
+def numbers(amounts_milli: Mapping[str, int]) -> dict[str, float]:
+    """Amounts as `/roles` shows them."""
+    return {name: milli / MILLI for name, milli in sorted(amounts_milli.items())}
+
+
+def quota_status(state: MirroredState) -> Json:
+    """A QuotaStatus."""
+    infos, configs = [], []
+    for role, quota in sorted(state.quotas.items()):
+        guarantees, limits = (
+            {name: {"value": value} for name, value in numbers(part).items()}
+            for part in (quota.guarantees, quota.limits)
+        )
+        resources = [{"name": name, "type": "SCALAR", "scalar": scalar} for name, scalar in guarantees.items()]
+        infos.append(_non_empty(role=role, guarantee=resources))
+        configs.append(_non_empty(role=role, guarantees=guarantees, limits=limits))
+    return _non_empty(infos=infos, configs=configs)
+
+
+# -- drains and maintenance as Mesos' messages -------------------------------------------------------------------------
+
+
+def cordon_fields(row: AgentRow, *, v0: bool = False) -> Json:
+    """The fields of an agent that describe its cordon and drain."""
+    found: Json = {"deactivated": row.cordon is not None}
+    if row.cordon is None or (drain := row.cordon.drain) is None:
+        return found
+    config: Json = {"mark_gone": drain.mark_gone}
+    if drain.max_grace_ms >= 0:
+        config["max_grace_period"] = {"nanoseconds": drain.max_grace_ms * 1_000_000}
+    found["drain_info"] = {"state": "DRAINED" if row.drained else "DRAINING", "config": config}
+    if v0:
+        return found | {"estimated_drain_start_time_seconds": row.cordon.since_us / 1_000_000}
+    return found | {"estimated_drain_start_time": {"nanoseconds": row.cordon.since_us * 1_000}}
+
+
+def schedule_json(state: MirroredState) -> Json:
+    """A mesos.v1.maintenance.Schedule."""
+    windows = [
+        {
+            "machine_ids": msgspec.to_builtins(list(one.machines)),
+            "unavailability": unavailability_json(one.unavailability),
+        }
+        for one in _maintenance(state).windows
+    ]
+    return _non_empty(windows=windows)
+
+
+def cluster_status_json(state: MirroredState) -> Json:
+    """A mesos.v1.maintenance.ClusterStatus. Mesos calls every scheduled machine that is not down "draining"."""
+    statuses: dict[MachineId, list[Json]] = {}
+    for agent in state.agents.values():
+        for framework_id, answer, time_us in agent.row.answers:
+            one = {
+                "status": answer,
+                "framework_id": {"value": framework_id},
+                "timestamp": {"nanoseconds": time_us * 1_000},
+            }
+            for machine in machine_ids(agent.row.info):
+                statuses.setdefault(machine, []).append(one)
+    maintenance = _maintenance(state)
+    down = set(map(canonical, maintenance.down))
+    draining = [
+        _non_empty(id=msgspec.to_builtins(machine), statuses=statuses.get(canonical(machine)))
+        for window in maintenance.windows
+        for machine in window.machines
+        if canonical(machine) not in down
+    ]
+    return _non_empty(draining_machines=draining, down_machines=msgspec.to_builtins(list(maintenance.down)))
+
+
+def _maintenance(state: MirroredState) -> Maintenance:
+    return Maintenance() if state.master is None else state.master.maintenance
+
+
+def _non_empty(**fields: object) -> Json:
+    return {name: value for name, value in fields.items() if value}

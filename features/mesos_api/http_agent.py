@@ -42,7 +42,7 @@ class AgentApis:
         self._executor_api = ExecutorApi(view, agent.executors)
         self._native = NativeExecutors(view, agent.executors, self._executor_api)
         self._files = files = Files(view)
-        self._nested = NestedContainers(agent.sessions, agent.workload.access.team_of)
+        self._nested = NestedContainers(agent.sessions)
         agent.tasks.exit_listeners += (self._native.on_container_exited, self._nested.on_container_exited)
         measurements = Measurements(
             view, agent.reports, agent.questions, agent.conditions, agent.extensions.get(Accountant)

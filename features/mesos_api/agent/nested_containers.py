@@ -80,8 +80,7 @@ class _Input(msgspec.Struct):
 class NestedContainers:
     """Serves the calls. Every method that takes a request raises CallError if the request is refused at once."""
 
-    def __init__(self, sessions: ExecSessions, team_of: Callable[[str], str]) -> None:
-        self._home_of = team_of
+    def __init__(self, sessions: ExecSessions) -> None:
         self._sessions = sessions
         self._running: dict[str, _Session] = {}
         self._inputs: dict[int, _Input] = {}
@@ -274,12 +273,8 @@ class NestedContainers:
             raise CallError(415, f"Expecting 'Message-Content-Type' of {JSON} or {PROTOBUF}")
         if len(self._inputs) >= MAX_INPUTS:
             raise CallError(503, f"{MAX_INPUTS} input streams are open already; try again")
-        home = self._home_of(request.principal)
-        if (
-            sum(self._home_of(one.request.principal) == home for one in self._inputs.values())
-            >= MAX_INPUTS_PER_PRINCIPAL
-        ):
-            raise CallError(503, f"'{home}' has {MAX_INPUTS_PER_PRINCIPAL} input streams open; close one")
+        if sum(one.request.principal == request.principal for one in self._inputs.values()) >= MAX_INPUTS_PER_PRINCIPAL:
+            raise CallError(503, f"'{request.principal}' has {MAX_INPUTS_PER_PRINCIPAL} input streams open; close one")
         self._inputs[request.exchange] = _Input(request, RecordReader(MAX_INPUT_RECORD_BYTES))
         if not request.more:
             self.on_body(ctx, HTTP, HttpBody(request.exchange, request.body, last=True))

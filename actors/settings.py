@@ -91,7 +91,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     history_max_age_ms: int = 400 * 24 * 3600 * 1000
     """How long `mesos-actor history` keeps ended tasks, frameworks and daily usage. 0: no history is recorded."""
     history_max_bytes: int = 1 << 30
-    """Limit on a master's history file. Above it, the largest team's oldest tasks are deleted; their usage stays."""
+    """Limit on a master's history file. Above it, the oldest ended tasks are deleted; their usage stays."""
     event_write_delay_ms: int = 1_000
     """How long events of frameworks, and floods of other events, are collected for one registry write.
     0: events and audit lines are not written, and are lost with the leader."""

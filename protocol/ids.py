@@ -76,7 +76,7 @@ def agent_id(cluster: ClusterId, number: int) -> AgentId:
 
 
 def framework_id(cluster: ClusterId, number: int, token: str = "") -> FrameworkId:
-    """Build a framework id. `token` is its unguessable part; ids from older releases have none."""
+    """Build a framework id. `token` is its unguessable part, if it has one."""
     return FrameworkId(f"{cluster}-{number:04d}-{token}" if token else f"{cluster}-{number:04d}")
 
 

@@ -20,6 +20,6 @@ def priority_error(priority: object) -> str | None:
 
 
 def priority_of(labels: Mapping[str, str]) -> int:
-    """The priority of a framework with these labels. An invalid label, which an older master accepted, counts as 0."""
+    """The priority of a framework with these labels. An invalid label counts as 0."""
     text = labels.get(PRIORITY_LABEL)
     return 0 if text is None or priority_error(text) else int(text)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 
 import msgspec
+from msgspec import Struct
 
 from ..protocol.ids import FrameworkId, Principal
 from ..protocol.messages.registry import FrameworkRecord
@@ -27,18 +28,15 @@ def size_of(record: msgspec.Struct | None) -> int:
     return 0 if record is None else len(ENCODER.encode(record))
 
 
-class Account:
+class Account(Struct, eq=False):
     """The registry usage of one principal."""
 
-    __slots__ = ("live", "live_bytes", "removed", "removed_bytes")
-
-    def __init__(self) -> None:
-        self.live = 0
-        """Frameworks that are subscribed or may resubscribe."""
-        self.live_bytes = 0
-        #: (removal time, framework), oldest first
-        self.removed: list[tuple[int, FrameworkId]] = []
-        self.removed_bytes = 0
+    live: int = 0
+    """Frameworks that are subscribed or may resubscribe."""
+    live_bytes: int = 0
+    removed: list[tuple[int, FrameworkId]] = []
+    """(removal time, framework), oldest first."""
+    removed_bytes: int = 0
 
     @property
     def size_bytes(self) -> int:
@@ -74,7 +72,7 @@ class Accounts:
             self.live_bytes += size
         return size
 
-    def take(self, record: FrameworkRecord) -> int:
+    def remove(self, record: FrameworkRecord) -> int:
         """Remove a record from its principal's account, and return its size."""
         size = size_of(record)
         account = self.of[record.info.principal]

@@ -104,7 +104,7 @@ class BackgroundSyncPort(RegistryPort):
         except DiskFull as error:
             self._wait_for_room(error)
         except Exception as error:
-            self._end_by(error)
+            self._fail_on_bug(error)
             raise
         else:
             super()._settle()

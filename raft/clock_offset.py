@@ -6,21 +6,20 @@ is at most half the round-trip time.
 
 from __future__ import annotations
 
+from msgspec import Struct
+
 WINDOW = 50
 """After this many replies a slower one is accepted too, because clocks drift."""
 APART_US = 1_000_000
 """Larger offsets are reported to operators."""
 
 
-class ClockOffset:
+class ClockOffset(Struct, eq=False):
     """The clock offset of one other master. `ahead_us` is None before the first reply."""
 
-    __slots__ = ("_age", "_took_us", "ahead_us")
-
-    def __init__(self) -> None:
-        self.ahead_us: int | None = None
-        self._took_us = 0
-        self._age = 0
+    ahead_us: int | None = None
+    _took_us: int = 0
+    _age: int = 0
 
     def answered(self, asked_us: int, theirs_us: int, now_us: int) -> None:
         """Add a sample: request sent at `asked_us` and reply received at `now_us` on our clock, reply sent at

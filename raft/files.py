@@ -99,7 +99,7 @@ class DirectoryFiles:
             self._lock = lock_directory(path / LOCK_NAME)
             self._directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             os.fchmod(self._directory, 0o700)
-            self._take_over()
+            self._recover()
         except OSError as error:
             self.close()
             kind = DiskFull if error.errno in REFUSED else StorageError
@@ -108,7 +108,7 @@ class DirectoryFiles:
             self.close()
             raise
 
-    def _take_over(self) -> None:
+    def _recover(self) -> None:
         for name in os.listdir(self._directory):  # noqa: PTH208 (by descriptor)
             if name.endswith(TEMPORARY) and is_name(name.removesuffix(TEMPORARY)):
                 os.unlink(name, dir_fd=self._directory)
@@ -147,7 +147,7 @@ class DirectoryFiles:
         try:
             self._sync()
         except OSError as error:
-            if error.errno in FULL and self._take_back():
+            if error.errno in FULL and self._discard_unsynced():
                 self._make_room()  # for the retry, which starts by appending again
                 raise DiskFull(explained(str(self.path), "cannot be written", error)) from error
             self._fail("", error)
@@ -210,10 +210,10 @@ class DirectoryFiles:
     def _fail(self, name: str, error: OSError) -> NoReturn:
         """Raise StorageError, and reject all further writes."""
         self._failed = explained(str(self.path / name), "cannot be written", error)
-        self._take_back()
+        self._discard_unsynced()
         raise StorageError(self._failed) from error
 
-    def _take_back(self) -> bool:
+    def _discard_unsynced(self) -> bool:
         """Discard unsynced data, and return whether all of it is gone. After a failed fsync the page cache marks
         unwritten data as clean, and a reader would treat it as durable."""
         whole = True

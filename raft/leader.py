@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from msgspec import Struct
+
 from ..protocol.ids import OperationId, Term
 from ..protocol.messages.base import Message
 from ..protocol.messages.raft import Appended, ChunkTaken, Origin, TakeOver
@@ -25,36 +27,27 @@ MAX_BATCHES_AT_ONCE = 8
 """AppendEntries messages sent to one follower at a time; more follow as it replies."""
 
 
-class _Read:
-    __slots__ = ("index", "round", "token")
-
-    def __init__(self, round_: int, index: int, token: str) -> None:
-        self.round = round_
-        self.index = index
-        self.token = token
+class _Read(Struct, eq=False):
+    round: int
+    index: int
+    token: str
 
 
-class _Transfer:
-    __slots__ = ("deadline_s", "sent", "target")
-
-    def __init__(self, target: str, deadline_s: float) -> None:
-        self.target = target
-        self.deadline_s = deadline_s
-        self.sent = False
+class _Transfer(Struct, eq=False):
+    target: str
+    deadline_s: float
+    sent: bool = False
 
 
-class _Replacement:
-    __slots__ = ("asked_s", "name", "proposed", "round", "storage_id", "wanted_index")
-
-    def __init__(self, name: str, storage_id: str, round_: int, wanted_index: int, now_s: float) -> None:
-        self.name = name
-        self.storage_id = storage_id
-        self.round = round_
-        """Enough other members must answer this round or a later one, because they alone commit the change."""
-        self.wanted_index = wanted_index
-        """The new disk must catch up to this index before it joins, so that it is useful at once."""
-        self.asked_s = now_s
-        self.proposed = False
+class _Replacement(Struct, eq=False):
+    name: str
+    storage_id: str
+    round: int
+    """Enough other members must answer this round or a later one, because they alone commit the change."""
+    wanted_index: int
+    """The new disk must catch up to this index before it joins, so that it is useful at once."""
+    asked_s: float
+    proposed: bool = False
 
 
 class LedReplica(Protocol):
@@ -208,7 +201,7 @@ class Leadership:
                 return progress
             if not counts or round_ < waiting.round:
                 return None  # an earlier reply from the old disk
-            progress = self._give_up_replacement()
+            progress = self._abandon_replacement()
         elif not counts:
             self._refuse_disk(peer, storage_id)
             return None
@@ -289,7 +282,7 @@ class Leadership:
             self._replacement = _Replacement(
                 name, storage_id, self._round + 1, replica.journal.last_index, replica.now_s
             )
-            self._begin_anew(name, counts=False)
+            self._reset_progress(name, counts=False)
             self.broadcast()
         elif (waiting.name, waiting.storage_id) == (name, storage_id):
             waiting.asked_s = replica.now_s
@@ -304,15 +297,15 @@ class Leadership:
         enough = (answered + 1) * 2 > len(self.progress) + 1
         return enough and self.progress[waiting.name].match_index >= waiting.wanted_index
 
-    def _give_up_replacement(self) -> Progress:
+    def _abandon_replacement(self) -> Progress:
         """Abandon the replacement: the new disk is gone, or the old one is back."""
         waiting = self._replacement
         assert waiting is not None and not waiting.proposed
         self._replacement = None
         self._asking.pop(waiting.name, None)
-        return self._begin_anew(waiting.name, counts=True)
+        return self._reset_progress(waiting.name, counts=True)
 
-    def _begin_anew(self, name: str, counts: bool) -> Progress:
+    def _reset_progress(self, name: str, counts: bool) -> Progress:
         """Reset a master's progress, discarding the acknowledgements of its other disk."""
         progress = Progress(self._replica.journal.last_index + 1, self._replica.now_s)
         progress.counts = counts
@@ -322,7 +315,7 @@ class Leadership:
 
     # -- pending transfers and replacements ---------------------------------------------------------------------------
 
-    def look_after(self, now_s: float) -> None:
+    def advance_changes(self, now_s: float) -> None:
         """Advance or time out a pending transfer or replacement."""
         engine = self._replica.engine
         if not engine.leads:
@@ -331,14 +324,14 @@ class Leadership:
         transfer, waiting = self._transfer, self._replacement
         if transfer is not None and now_s > transfer.deadline_s:
             self._transfer = None
-        elif transfer is not None and not transfer.sent and self._has_all(transfer.target):
+        elif transfer is not None and not transfer.sent and self._is_caught_up(transfer.target):
             transfer.sent = True
             self._replica.send(transfer.target, TakeOver(self._replica.origin))
         if waiting is None or waiting.proposed:
             return
         if now_s - waiting.asked_s > REPLACE_SILENT_S:
             self._replica.members.complaints.append(f"the new disk of {waiting.name} does not ask any more: given up")
-            self._give_up_replacement()
+            self._abandon_replacement()
         elif self._may_propose(waiting):
             waiting.proposed = True
             command = ReplaceMember(waiting.name, waiting.storage_id, int(now_s * 1_000_000))
@@ -347,7 +340,7 @@ class Leadership:
             self._replica.submit(encode_proposal(proposal))
             self.flush()
 
-    def _has_all(self, peer: str) -> bool:
+    def _is_caught_up(self, peer: str) -> bool:
         return self.progress[peer].match_index == self._replica.journal.last_index
 
     def applied(self) -> None:

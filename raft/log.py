@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import overload
 
 import msgspec
+from msgspec import Struct
 
 from ..protocol.errors import InternalError, LocalError, StorageError
 from ..protocol.messages.location import Location
@@ -116,14 +117,11 @@ def _checked(identity: Identity) -> Identity:
     return identity
 
 
-class _Segment:
+class _Segment(Struct, eq=False):
     """A file of the log."""
 
-    __slots__ = ("header", "size_bytes")
-
-    def __init__(self, header: Header, size_bytes: int) -> None:
-        self.header = header
-        self.size_bytes = size_bytes
+    header: Header
+    size_bytes: int
 
     @property
     def name(self) -> str:
@@ -175,7 +173,7 @@ class Journal:
                 f"{segment_name(found[0])}: there is a log here already, and nothing that says whose it is; {REPAIR}"
             )
         journal = Journal(files, bytes.fromhex(_checked(identity).storage_id), segment_bytes, Replayed())
-        journal._begin_anew(sequence=1, index=1, term=0)
+        journal._start_new_log(sequence=1, index=1, term=0)
         return journal
 
     @staticmethod
@@ -203,7 +201,7 @@ class Journal:
         if not begun[-1]:
             # Initialize this segment. If it were removed, a crash could restore it after a segment torn meanwhile.
             files.truncate(segment_name(found[-1]), 0)
-            journal._begin(journal._header(found[-1], journal.last_index, journal.last_term), b"")
+            journal._create_segment(journal._header(found[-1], journal.last_index, journal.last_term), b"")
         journal._start_run()
         return journal
 
@@ -360,7 +358,7 @@ class Journal:
             run = self._runs[0]
             data = b"".join(run.records)
             if data and run.new:
-                self._begin(run.header, data)
+                self._create_segment(run.header, data)
             elif data:
                 segment = self._segments[-1]
                 self._files.append(segment.name, data)
@@ -386,7 +384,7 @@ class Journal:
     def reset(self, index: int, term: int) -> None:
         """Restart the log after the last entry of a durable snapshot that the log does not match. Term and vote are
         preserved. Raises StorageError."""
-        self._begin_anew(self._segments[-1].header.sequence + 1, index, term)
+        self._start_new_log(self._segments[-1].header.sequence + 1, index, term)
         self._drop(len(self._segments) - 1)
 
     # -- segments -----------------------------------------------------------------------------------------------------
@@ -409,14 +407,14 @@ class Journal:
     def _header(self, sequence: int, index: int, term: int, reset: bool = False) -> Header:
         return Header(self._storage_id, sequence, reset, index, term, self._current_term, self._vote)
 
-    def _begin_anew(self, sequence: int, index: int, term: int) -> None:
-        self._begin(self._header(sequence, index, term, reset=True), b"")
+    def _start_new_log(self, sequence: int, index: int, term: int) -> None:
+        self._create_segment(self._header(sequence, index, term, reset=True), b"")
         self._runs.clear()  # its entries are void, and term and vote are in the header
         self._entries = [(b"", index, term)]
         self._start_run()
         self._mark()
 
-    def _begin(self, header: Header, records: bytes) -> None:
+    def _create_segment(self, header: Header, records: bytes) -> None:
         """Durably create a segment. All earlier segments must be durable already."""
         segment = _Segment(header, 0)
         data = encode_header(header) + records

@@ -128,13 +128,13 @@ class Membership:
         return all(named.disks.get(name, storage_id) == storage_id for _, named in self._tail)
 
     @property
-    def may_give_votes(self) -> bool:
+    def may_vote(self) -> bool:
         """Whether this disk votes for others. A learner does, but only members that know of its admission count the
         vote. It may be needed before the learner knows, if the leader that admitted it restarts."""
-        return self.identity.learner or self.may_stand
+        return self.identity.learner or self.may_campaign
 
     @property
-    def may_stand(self) -> bool:
+    def may_campaign(self) -> bool:
         """Whether this disk may stand for election."""
         identity = self.identity
         if identity.founding and self.missing:
@@ -216,10 +216,14 @@ class Membership:
         """Record the identity of `peer`, and return whether to confirm it at once. Raises StorageError if this disk
         cannot become a member."""
         identity = self.identity
-        if message.disk not in ("", identity.storage_id) and not identity.learner and self._is_news(message):
+        if (
+            message.disk not in ("", identity.storage_id)
+            and not identity.learner
+            and self._is_replacement_claim_current(message)
+        ):
             raise StorageError(self._replaced_by(message.disk))
         if tuple(message.members) != identity.members:
-            self._other_list(peer, tuple(message.members))
+            self._reject_other_members(peer, tuple(message.members))
         elif not identity.founding:
             if identity.learner and message.founding and peer not in self._told:
                 self._told.add(peer)
@@ -230,7 +234,7 @@ class Membership:
             return False
         elif message.on_record:
             self._on_record = True
-            self._hear(peer, message.origin.storage_id)
+            self._record_disk(peer, message.origin.storage_id)
         elif message.founding and message.base_digest != identity.base_digest:
             self.complaints.append(
                 f"{peer} was prepared from another backup ({message.base_digest or 'none'}) than this master "
@@ -246,14 +250,14 @@ class Membership:
             )
         return False
 
-    def _is_news(self, message: Hello) -> bool:
+    def _is_replacement_claim_current(self, message: Hello) -> bool:
         """Whether the leader's claim that this master has another disk is newer than our own state. A message sent
         before this disk was admitted may arrive late."""
         if self.machine.disk_of(self.identity.member) != self.identity.storage_id:
             return True
         return message.index > self._applied
 
-    def _other_list(self, peer: str, members: tuple[str, ...]) -> None:
+    def _reject_other_members(self, peer: str, members: tuple[str, ...]) -> None:
         """Reject a different member list: it has different majorities, so joining it could produce two leaders."""
         text = (
             f"{peer} was started with --masters {','.join(members)} and this master with "
@@ -263,12 +267,12 @@ class Membership:
             raise StorageError(f"registry: {text}: remove this directory and replace again with the cluster's own list")
         self.complaints.append(text)
 
-    def _hear(self, peer: str, storage_id: str) -> bool:
+    def _record_disk(self, peer: str, storage_id: str) -> bool:
         return self._heard.setdefault(peer, storage_id) == storage_id
 
     def _on_founder(self, peer: str, message: Hello) -> bool:
         """Handle another founder, which must keep its disk and know ours. Once all do, the founder list is final."""
-        me, own, news = self.identity.member, self.identity.storage_id, peer not in self._heard
+        me, own, is_new = self.identity.member, self.identity.storage_id, peer not in self._heard
         twice = "was initialized twice while the cluster was being founded; empty the directories of all masters and"
         known = message.heard.get(me, own)
         if known != own:
@@ -276,7 +280,7 @@ class Membership:
                 f"registry: {peer} has heard of another disk ({known[:8]}) of this master, {me}, which {twice} begin "
                 "again with --initialize"
             )
-        if not self._hear(peer, message.origin.storage_id):
+        if not self._record_disk(peer, message.origin.storage_id):
             self.complaints.append(f"{peer} {twice} begin again with --initialize")
             return False
         if me in message.heard:
@@ -284,4 +288,4 @@ class Membership:
         if not self.identity.founders and len(self._known_to) == len(self.others):
             self.identity = msgspec.structs.replace(self.identity, founders=self.disks)
             self.unsaved = True
-        return news
+        return is_new

@@ -9,6 +9,8 @@ import errno
 import random
 from collections.abc import Callable, Collection, Mapping
 
+from msgspec import Struct, field
+
 from ..protocol.errors import DiskFull, StorageError
 from ..runtime.file_names import checked_name, explained
 
@@ -22,13 +24,10 @@ class Died(Exception):
     """An injected process crash. Only tests catch it."""
 
 
-class _File:
-    __slots__ = ("data", "found_bytes")
-
-    def __init__(self) -> None:
-        self.data = bytearray()
-        self.found_bytes: int | None = None
-        """The bytes of `data` that survive a crash; None if the file itself does not."""
+class _File(Struct, eq=False):
+    data: bytearray = field(default_factory=bytearray)
+    found_bytes: int | None = None
+    """The bytes of `data` that survive a crash; None if the file itself does not."""
 
 
 class MemoryFiles:
@@ -71,7 +70,7 @@ class MemoryFiles:
     def append(self, name: str, data: bytes) -> None:
         checked_name(name)
         if not self.full_at_sync:
-            self._take_room(name)
+            self._check_space(name)
         self._files.setdefault(name, _File()).data += data
 
     def sync(self) -> None:
@@ -79,9 +78,9 @@ class MemoryFiles:
             self.on_sync()
         if self.full_at_sync and (unsafe := self.unsynced_bytes()):
             try:
-                self._take_room(next(iter(unsafe)))
+                self._check_space(next(iter(unsafe)))
             except DiskFull:
-                self._take_back()
+                self._discard_unsynced()
                 raise
         self.syncs += 1
         self._marks[0] = self._marks[1]
@@ -96,7 +95,7 @@ class MemoryFiles:
         if self.on_sync is not None:
             self.on_sync()
         self._maybe_die("begin")
-        self._take_room(name)
+        self._check_space(name)
         self._maybe_die("written")  # the temporary file is not modelled: opening the directory removes it
         self._maybe_die("synced")
         new = _File()
@@ -211,14 +210,14 @@ class MemoryFiles:
 
     # -- shared -------------------------------------------------------------------------------------------------------
 
-    def _take_back(self) -> None:
+    def _discard_unsynced(self) -> None:
         for name, file in list(self._files.items()):
             if file.found_bytes is None:
                 del self._files[name]
             else:
                 del file.data[file.found_bytes :]
 
-    def _take_room(self, name: str) -> None:
+    def _check_space(self, name: str) -> None:
         """Raise DiskFull if there is no space for a write."""
         if self.full and not self.reserve:
             text = explained(name, "cannot be written", OSError(errno.ENOSPC, "No space left on device"))

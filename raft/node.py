@@ -184,7 +184,7 @@ class RegistryPort:
         except DiskFull as error:
             self._wait_for_room(error)
         except Exception as error:
-            self._end_by(error)
+            self._fail_on_bug(error)
             raise
 
     def _receive(self, sender: Address, principal: Principal, message: Message) -> None:
@@ -195,7 +195,7 @@ class RegistryPort:
             if name is None:
                 self._refuse_stranger(sender, principal, message)
             elif not self.room.blocked_since_us:  # otherwise we could not persist it; the peer will resend
-                self._disks.hear(name, message)
+                self._disks.record(name, message)
                 self.replica.receive(name, message, self._now_s())
         elif isinstance(message, DescribeMember):
             self._outlet.send(sender, self.describe(message))
@@ -225,7 +225,7 @@ class RegistryPort:
         try:
             self._flush()
         except Exception as error:
-            self._end_by(error)
+            self._fail_on_bug(error)
             raise
 
     def _flush(self) -> None:
@@ -265,14 +265,14 @@ class RegistryPort:
         except DiskFull as error:
             self._wait_for_room(error)
         except Exception as error:
-            self._end_by(error)
+            self._fail_on_bug(error)
             raise  # to be logged with its traceback
 
     def _wait_for_room(self, error: DiskFull) -> None:
         """Hold messages that depend on the disk and retry the turn soon. A leader with peers eventually steps down."""
         if self.room.blocked(str(error)):
             self._log("registry_waits_for_disk", "warning", text=str(error))
-        if isinstance(self._told, Leading) and self.replica.engine.others and self.room.must_stand_down():
+        if isinstance(self._told, Leading) and self.replica.engine.others and self.room.must_step_down():
             self._told = Following(self._told.term, NOBODY)
             self._pending.clear()
             self._outlet.send(self._master, self._told)
@@ -281,7 +281,7 @@ class RegistryPort:
             self._settling = True
             self._outlet.call_later(RETRY_US, self._settle)
 
-    def _end_by(self, error: Exception) -> None:
+    def _fail_on_bug(self, error: Exception) -> None:
         """Make a bug fatal, like a bad disk: a half-updated replica must stop, and a restart trusts only the disk."""
         if not isinstance(error, StorageError):
             self._settling = True  # there is no next turn
@@ -295,7 +295,7 @@ class RegistryPort:
     def _turn(self) -> None:
         """Sync all writes, then do the work that waited for the sync."""
         replica = self.replica
-        self._keep_identity()
+        self._persist_identity()
         self._sync()
         replica.tick(self._now_s())
         self._sync()
@@ -313,9 +313,9 @@ class RegistryPort:
         self._check_key()
         if replica.members.settle():
             self._log("registry_member", disk=replica.members.identity.storage_id[:8])
-        self._keep_identity()
-        self._found_if_needed()
-        self._tell_master()
+        self._persist_identity()
+        self._propose_founding()
+        self._notify_master()
         self._report_conditions()
         self._operators.settle()
         for text in replica.members.complaints:
@@ -332,7 +332,7 @@ class RegistryPort:
         alone = engine.leads and not engine.others and engine.commit_index < journal.last_index
         return alone or engine.applied_index < engine.commit_index or journal.dirty or bool(self.replica.outbox)
 
-    def _keep_identity(self) -> None:
+    def _persist_identity(self) -> None:
         """Persist a changed identity. Must precede any message that depends on it."""
         if self.replica.members.unsaved:
             write_identity(self._files, self.replica.members.identity)
@@ -413,7 +413,7 @@ class RegistryPort:
         else:
             self._refuse(sender, operation_id, result.outcome.reason, result.outcome.text)
 
-    def _found_if_needed(self) -> None:
+    def _propose_founding(self) -> None:
         """Propose FoundCluster if this is the cluster's first leader."""
         replica = self.replica
         term = replica.engine.term
@@ -432,7 +432,7 @@ class RegistryPort:
         self._outlet.call_later(0, self._settle)
         replica.leadership.flush()
 
-    def _tell_master(self) -> None:
+    def _notify_master(self) -> None:
         """Notify the master of a leadership change."""
         replica = self.replica
         engine, cluster = replica.engine, replica.machine.state.cluster
@@ -461,9 +461,13 @@ class RegistryPort:
     def _report_conditions(self) -> None:
         if isinstance(self._told, Leading):
             others = self.replica.leadership.progress
-            disks = self._disks.news(self._outlet.node.removeprefix("tcp://"), self.room)
-            for news in (*self._clocks.news(others), *self._absences.news(others, self.replica.now_s), *disks):
-                self._outlet.send(self._master, news)
+            disks = self._disks.changed_conditions(self._outlet.node.removeprefix("tcp://"), self.room)
+            for condition in (
+                *self._clocks.changed_conditions(others),
+                *self._absences.changed_conditions(others, self.replica.now_s),
+                *disks,
+            ):
+                self._outlet.send(self._master, condition)
 
     def _leader(self) -> Address:
         """The leading master's mailbox; empty when none is known."""

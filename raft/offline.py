@@ -70,7 +70,7 @@ def _read(path: Path, files: Files, now_us: int) -> tuple[Backup, str]:
     return Backup(machine.state.cluster.cluster_id, applied, Term(of_term), now_us, records), journal.lost
 
 
-def _begun_anew(records: ClusterRecords) -> ClusterRecords:
+def _records_for_import(records: ClusterRecords) -> ClusterRecords:
     """Prepare records for import: drop the old disks, and skip the ids that may have been issued since the backup. All
     failover timeouts restart, because disconnected frameworks may have returned since."""
     kept: list[AnyClusterRecord] = []
@@ -99,7 +99,7 @@ def import_directory(path: Path, backup: Backup, member: str, members: tuple[str
     try:
         identity = Identity(me, group, secrets.token_hex(16), founding=True, base_digest=digest(backup))
         term = max(1, backup.term)
-        SnapshotStore(files).save(Snapshot(FIRST_INDEX, term, encode_image(Image(_begun_anew(backup.records)))))
+        SnapshotStore(files).save(Snapshot(FIRST_INDEX, term, encode_image(Image(_records_for_import(backup.records)))))
         journal = Journal.create(files, identity, SEGMENT_BYTES)
         journal.setCurrentTerm(max(term, now_us // 1_000_000), None)
         journal.sync()

@@ -52,8 +52,8 @@ def open_directory(
     snapshots = SnapshotStore(files)
     identity = read_identity(files)
     if identity is None:
-        _clear_half_made(files)
-        identity = msgspec.structs.replace(_begun(me, members, start, rng), location=location)
+        _remove_unfinished_log(files)
+        identity = msgspec.structs.replace(_created(me, members, start, rng), location=location)
         journal = Journal.create(files, identity, segment_bytes)
         write_identity(files, identity)
         return Opened(identity, journal, snapshots)
@@ -103,7 +103,7 @@ def _check_first_start(members: tuple[str, ...], start: Start) -> None:
         )
 
 
-def _clear_half_made(files: Files) -> None:
+def _remove_unfinished_log(files: Files) -> None:
     """Remove the empty log left by an interrupted first start. Raises StorageError for any other content, because its
     owner is unknown."""
     names = files.names()
@@ -119,7 +119,7 @@ def _clear_half_made(files: Files) -> None:
     )
 
 
-def _begun(me: str, members: tuple[str, ...], start: Start, rng: random.Random) -> Identity:
+def _created(me: str, members: tuple[str, ...], start: Start, rng: random.Random) -> Identity:
     _check_first_start(members, start)
     storage_id = f"{rng.getrandbits(128):032x}"
     return Identity(me, members, storage_id, founding=start != "replace", learner=start == "replace")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from msgspec import Struct, field
+
 from ..protocol.ids import Term
 from ..protocol.messages.containers import ReportCondition
 from ..protocol.messages.raft import SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
@@ -20,47 +22,31 @@ CHUNK_BYTES = 1 << 18
 """Snapshot bytes per message. The next chunk is sent when this one is acknowledged."""
 
 
-class Blob:
+class Blob(Struct, eq=False):
     """The leader's newest snapshot, encoded for sending."""
 
-    __slots__ = ("checksum", "data", "index")
-
-    def __init__(self, index: int, checksum: int, data: bytes) -> None:
-        self.index = index
-        self.checksum = checksum
-        self.data = data
+    index: int
+    checksum: int
+    data: bytes
 
 
-class Progress:
+class Progress(Struct, eq=False):
     """One follower. `match_index`: its last durable matching entry. `next_index`: the next to send, optimistically."""
 
-    __slots__ = (
-        "answered_s",
-        "blob",
-        "clock",
-        "counts",
-        "match_index",
-        "next_index",
-        "offset_bytes",
-        "probing",
-        "round",
-    )
-
-    def __init__(self, next_index: int, now_s: float) -> None:
-        self.match_index = 0
-        self.next_index = next_index
-        self.probing = False
-        """After a rejection, send one message at a time until the logs match. (Otherwise each rejection in flight would
-        cause everything to be resent.)"""
-        self.round = 0
-        """The newest round that it has answered."""
-        self.answered_s = now_s
-        self.clock = ClockOffset()
-        self.counts = True
-        """False for a new disk that is not admitted yet: it receives the log but does not count towards a quorum."""
-        self.blob: Blob | None = None
-        """The snapshot that it is being sent."""
-        self.offset_bytes = 0
+    next_index: int
+    answered_s: float
+    match_index: int = 0
+    probing: bool = False
+    """After a rejection, send one message at a time until the logs match. (Otherwise each rejection in flight would
+    cause everything to be resent.)"""
+    round: int = 0
+    """The newest round that it has answered."""
+    clock: ClockOffset = field(default_factory=ClockOffset)
+    counts: bool = True
+    """False for a new disk that is not admitted yet: it receives the log but does not count towards a quorum."""
+    blob: Blob | None = None
+    """The snapshot that it is being sent."""
+    offset_bytes: int = 0
 
     def acknowledged(self, next_index: int) -> bool:
         """Record that the follower has all entries before `next_index`. Returns whether `match_index` advanced."""
@@ -118,7 +104,7 @@ class Clocks:
         #: other master -> how many seconds its clock is ahead
         self._told: dict[str, int] = {}
 
-    def news(self, others: Mapping[str, Progress]) -> Iterator[ReportCondition]:
+    def changed_conditions(self, others: Mapping[str, Progress]) -> Iterator[ReportCondition]:
         """Yield a condition for each master whose clock offset has appeared, disappeared or changed."""
         for name, progress in others.items():
             told, apart_us = self._told.get(name, 0), progress.clock.apart_us
@@ -137,7 +123,7 @@ class Absences:
     def __init__(self) -> None:
         self._told: set[str] = set()
 
-    def news(self, others: Mapping[str, Progress], now_s: float) -> Iterator[ReportCondition]:
+    def changed_conditions(self, others: Mapping[str, Progress], now_s: float) -> Iterator[ReportCondition]:
         """Yield conditions when the set of followers that have not answered for SILENT_S changes."""
         silent = {name for name, progress in others.items() if now_s - progress.answered_s > SILENT_S}
         if silent == self._told:

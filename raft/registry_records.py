@@ -120,7 +120,7 @@ class RegistryState:
     def put(self, record: AnyClusterRecord) -> None:
         before = self.known(type(record), name_in_key(record))
         if isinstance(record, FrameworkRecord):
-            self.size_bytes -= self.accounts.take(before) if isinstance(before, FrameworkRecord) else 0
+            self.size_bytes -= self.accounts.remove(before) if isinstance(before, FrameworkRecord) else 0
             self.size_bytes += self.accounts.add(record)
         else:
             self.size_bytes += _size(record) - _size(before)
@@ -162,7 +162,7 @@ class RegistryState:
         return key_of(record)
 
     def drop_framework(self, record: FrameworkRecord) -> str:
-        self.size_bytes -= self.accounts.take(record)
+        self.size_bytes -= self.accounts.remove(record)
         del self.frameworks[record.framework_id]
         self.live_frameworks -= not record.removed
         self.by_operation.pop(self.operation(record.info, record.operation_id), None)

@@ -139,7 +139,7 @@ class Replica:
     @property
     def state(self) -> str:
         """As in MemberDescription."""
-        if self.members.waiting and not self.members.may_stand:
+        if self.members.waiting and not self.members.may_campaign:
             return "founding" if self.members.identity.founding else "learner"
         return self.engine.state
 
@@ -174,21 +174,21 @@ class Replica:
                 self.send(peer, self.members.hello(engine.term))
         if not engine.leads and now_s > engine.election_deadline_s and not self._is_free_to_campaign():
             engine.postpone_election(now_s)
-            if self.members.may_stand:
-                self._ask_first()
+            if self.members.may_campaign:
+                self._start_pre_vote()
         campaigning = self._taking_over
         engine.tick(now_s, self.grace_s)
         if campaigning and engine.state != "follower":
             self._taking_over = False
-        self.leadership.look_after(now_s)
+        self.leadership.advance_changes(now_s)
 
     def _is_free_to_campaign(self) -> bool:
-        if not self.members.may_stand:
+        if not self.members.may_campaign:
             return False
         free, self._may_campaign = self._may_campaign or not self.members.others, False
         return free
 
-    def _ask_first(self) -> None:
+    def _start_pre_vote(self) -> None:
         """Start a pre-vote (dissertation 9.6), so that a partitioned replica cannot increase the term."""
         engine = self.engine
         self._asked_term, self._granted = engine.term + 1, set()
@@ -204,7 +204,7 @@ class Replica:
             wait_s = self._timing.lost_link_ms / 1_000 * self._rng.uniform(0.2, 1)
             self.engine.election_deadline_s = min(self.engine.election_deadline_s, now_s + wait_s)
 
-    def _leader_lives(self) -> bool:
+    def _is_leader_alive(self) -> bool:
         if self.engine.leads:
             return True
         silent_s = self.silent_s(self.now_s)
@@ -253,15 +253,15 @@ class Replica:
 
     def _on_request_vote(self, peer: str, message: RequestVote) -> None:
         engine, term = self.engine, message.origin.term
-        if not self.members.may_give_votes or not self.members.knows(peer, message.origin.storage_id):
+        if not self.members.may_vote or not self.members.knows(peer, message.origin.storage_id):
             return
         if message.pre:
             newer = (message.last_term, message.last_index) >= (self.journal.last_term, self.journal.last_index)
-            granted = newer and term >= engine.term and not self._leader_lives()
+            granted = newer and term >= engine.term and not self._is_leader_alive()
             self.send(peer, Vote(self.origin, Term(term + 1), granted, pre=True))
         elif term < engine.term:
             self.send(peer, Vote(self.origin, term, False))
-        elif self._leader_lives() and not message.transfer:
+        elif self._is_leader_alive() and not message.transfer:
             return  # the candidate is unaware of the live leader
         elif term == engine.term and engine.voted_for == peer and not engine.leads:
             self.give_vote(peer, term)  # our first answer was lost
@@ -279,7 +279,7 @@ class Replica:
             return
         if message.pre and message.term == engine.term + 1 and not engine.leads:
             self._granted.add(peer)
-            if (len(self._granted) + 1) * 2 > len(self.members.identity.members) and not self._leader_lives():
+            if (len(self._granted) + 1) * 2 > len(self.members.identity.members) and not self._is_leader_alive():
                 self._may_campaign = True
                 engine.election_deadline_s = 0.0
         elif not message.pre and message.term == engine.term and engine.state == "candidate":
@@ -288,14 +288,14 @@ class Replica:
 
     def _on_take_over(self, peer: str, message: TakeOver) -> None:
         engine = self.engine
-        if message.origin.term == engine.term and peer == engine.leader and self.members.may_stand:
+        if message.origin.term == engine.term and peer == engine.leader and self.members.may_campaign:
             self._may_campaign = self._taking_over = True
             engine.election_deadline_s = 0.0
 
     def adopt(self, term: int) -> None:
         """Move to a newer term. A learner marks its vote as used, because the lost disk may have voted in it."""
         self._may_campaign = self._taking_over = False
-        self.engine.adopt_term(term, None if self.members.may_stand else self.name)
+        self.engine.adopt_term(term, None if self.members.may_campaign else self.name)
 
     # -- following ----------------------------------------------------------------------------------------------------
 
@@ -332,14 +332,14 @@ class Replica:
             entries = tuple(entry for entry in entries if entry.index > first)
             previous = max(first, previous)
         elif journal.term_at(previous) != message.prev_term:
-            self._refuse(peer, message, self._before_the_conflict(previous))
+            self._refuse(peer, message, self._resend_index(previous))
             return
         matched = self._write(entries, previous)
         self.engine.commit(max(self.engine.commit_index, min(message.commit_index, matched)))
         time_us = self.now_us if message.time_us else 0
         self.send(peer, Appended(self.origin, message.round, matched + 1, True, time_us, message.time_us))
 
-    def _before_the_conflict(self, previous: int) -> int:
+    def _resend_index(self, previous: int) -> int:
         """The index from which the leader should resend, skipping back over the whole conflicting term."""
         journal, lowest = self.journal, max(self.journal.first_index, self.engine.commit_index) + 1
         wrong = journal.term_at(previous)
@@ -354,13 +354,13 @@ class Replica:
             known = journal.term_at(entry.index) if entry.index <= journal.last_index else None
             if known != entry.term:
                 if known is not None:
-                    self._cut(entry.index)
+                    self._truncate_log(entry.index)
                 journal.add(entry.data, entry.index, entry.term)
                 self.members.appended(entry.index, entry.data)
             previous = entry.index
         return previous
 
-    def _cut(self, index: int) -> None:
+    def _truncate_log(self, index: int) -> None:
         if index <= self.engine.commit_index:
             raise StorageError(
                 f"registry: the leader contradicts entry {index}, which is committed here; stop this master, keep its "

@@ -39,19 +39,19 @@ class Room:
             self.text = space.text if space.lacking else ""
         return became_full
 
-    def on_disk(self, news: DiskSpace | ReportCondition, replica: Replica, log: Callable[..., None]) -> None:
+    def on_disk(self, report: DiskSpace | ReportCondition, replica: Replica, log: Callable[..., None]) -> None:
         """Handle a report that the disk is full, read-only or healthy again. On a new problem a leader transfers
         leadership once; if the new leader's disk is also full, it continues on its reserve."""
-        if isinstance(news, ReportCondition):
-            if news.kind != "disk-read-only":
-                log("unexpected_condition", "warning", kind=news.kind)
+        if isinstance(report, ReportCondition):
+            if report.kind != "disk-read-only":
+                log("unexpected_condition", "warning", kind=report.kind)
                 return
-            self.read_only, self.since_us = news.text, self._now_us()
-            event, lacks = "registry_disk_read_only", bool(news.text)
+            self.read_only, self.since_us = report.text, self._now_us()
+            event, lacks = "registry_disk_read_only", bool(report.text)
         else:
-            event, lacks = "registry_disk_full", self.note(news)
+            event, lacks = "registry_disk_full", self.note(report)
         if lacks:
-            log(event, "warning", text=news.text)
+            log(event, "warning", text=report.text)
             if replica.engine.leads and replica.engine.others:
                 refusal = replica.leadership.transfer("")
                 log("registry_hands_over", text=refusal or "another master is asked to lead")
@@ -64,7 +64,7 @@ class Room:
         self.since_us = self.since_us if self.text else self.blocked_since_us
         return first
 
-    def must_stand_down(self) -> bool:
+    def must_step_down(self) -> bool:
         """Whether writes have been failing for too long to remain leader."""
         return bool(self.blocked_since_us) and self._now_us() - self.blocked_since_us >= STAND_DOWN_US
 
@@ -97,12 +97,12 @@ class Disks:
         self._known: dict[str, str] = {}
         self._told: dict[str, str] = {}
 
-    def hear(self, name: str, message: Message) -> None:
+    def record(self, name: str, message: Message) -> None:
         """Record the disk problem in a follower's answer."""
         if isinstance(message, Appended):
             self._known[name] = message.disk_problem
 
-    def news(self, me: str, room: Room) -> Iterator[ReportCondition]:
+    def changed_conditions(self, me: str, room: Room) -> Iterator[ReportCondition]:
         """Yield a condition for each master whose problem has begun, changed or ended. `room` is that of `me`."""
         self._known[me] = room.condition
         for name, text in self._known.items():

@@ -168,7 +168,7 @@ class RegistryStateMachine:
         client, number = _client_of(proposal.operation_id)
         known = self._clients.get(client)
         if known is not None and number in known:
-            return Result(proposal.operation_id, self._again(known[number]))
+            return Result(proposal.operation_id, self._repeated_result(known[number]))
         if known and number < next(iter(known)) and len(known) >= MAX_OUTCOMES:
             text = "This operation was proposed so long ago that its outcome is forgotten"
             return Result(proposal.operation_id, NotApplied("expired", text))
@@ -177,7 +177,7 @@ class RegistryStateMachine:
             registry.apply(self.state, proposal.audit)
         fulfilled = self._requests.get(proposal.request_id)
         if fulfilled is not None:
-            return Result(proposal.operation_id, self._again(fulfilled))
+            return Result(proposal.operation_id, self._repeated_result(fulfilled))
         self._use_version(proposal.version)
         outcome = registry.apply(self.state, proposal.command, proposal.principal)
         if isinstance(outcome, Applied):
@@ -205,7 +205,7 @@ class RegistryStateMachine:
         if len(self._clients) > MAX_CLIENTS:
             self._clients.popitem(last=False)
 
-    def _again(self, outcome: CommandOutcome) -> Applied | NotApplied:
+    def _repeated_result(self, outcome: CommandOutcome) -> Applied | NotApplied:
         """The result for a repeated proposal, with the current records."""
         if outcome.reason:
             return NotApplied(outcome.reason, outcome.text)

@@ -132,7 +132,7 @@ class ActorSystem(ABC):
         """Return the actor's persisted records, including unsynced ones."""
 
     @abstractmethod
-    def _keep(self, cell: Cell, writes: list[Write]) -> None:
+    def _persist(self, cell: Cell, writes: list[Write]) -> None:
         """Persist `writes` and set `cell.holding` until they are synced, or raise LocalError and persist nothing."""
 
     @abstractmethod
@@ -179,7 +179,7 @@ class ActorSystem(ABC):
         try:
             handler(ctx, *args)
             if ctx.effects:
-                self._carry_out(cell, ctx.effects)
+                self._apply_effects(cell, ctx.effects)
                 ctx.effects.clear()
         except Exception as error:  # noqa: BLE001 whatever it was, it is the actor's failure and the supervisor's case
             self._crashed(cell, error)
@@ -198,7 +198,7 @@ class ActorSystem(ABC):
             cell.ctx.principal = LOCAL
             self._call(cell, f"link lost {node}", cell.actor.on_link_lost, node)
 
-    def _carry_out(self, cell: Cell, effects: list[Effect]) -> None:
+    def _apply_effects(self, cell: Cell, effects: list[Effect]) -> None:
         kept = False
         cause = cell.ctx.cause
         for effect in effects:
@@ -209,7 +209,7 @@ class ActorSystem(ABC):
                     self._route(cell, cause, effect.to, effect.message)
             elif type(effect) is Persist:
                 if not kept:
-                    self._keep(cell, _writes(cell, effects))
+                    self._persist(cell, _writes(cell, effects))
                     kept = True
             elif type(effect) is Stop:
                 self._log("info", "actor_stopped", {"reason": effect.reason}, cell.spec.name, cause)
@@ -217,9 +217,9 @@ class ActorSystem(ABC):
                 self._decide(cell, normally=True)
                 return
             else:
-                self._carry_out_rarer(cell, cause, effect)
+                self._apply_rare_effect(cell, cause, effect)
 
-    def _carry_out_rarer(self, cell: Cell, cause: str, effect: Effect) -> None:
+    def _apply_rare_effect(self, cell: Cell, cause: str, effect: Effect) -> None:
         if type(effect) is SendAtOnce:
             self._route(cell, cause, effect.to, effect.message)
         elif type(effect) is SetTimer:

@@ -21,6 +21,8 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 
+from msgspec import Struct
+
 from ..protocol.errors import DiskFull, StorageError
 from ..protocol.ids import Address
 from ..protocol.messages.base import Message, Record
@@ -39,16 +41,13 @@ QUICK_SYNC_S = 0.002
 thread and the loop again added 0.3 ms to each commit (benchmarks/latency.py)."""
 
 
-class Group:
+class Group(Struct, eq=False):
     """The actors whose Persists share one commit, and the Sends that wait for that commit."""
 
-    __slots__ = ("cells", "due_s", "held")
-
-    def __init__(self) -> None:
-        self.cells: set[Cell] = set()
-        self.held: list[tuple[Cell, str, Address, Message]] = []
-        #: when lingering ends, on the monotonic clock; 0 before it has begun
-        self.due_s = 0.0
+    cells: set[Cell] = set()
+    held: list[tuple[Cell, str, Address, Message]] = []
+    due_s: float = 0.0
+    """When lingering ends, on the monotonic clock; 0 before it has begun."""
 
 
 class CommittingLoop(MessageLoop):
@@ -82,7 +81,7 @@ class CommittingLoop(MessageLoop):
             self._schedule()
         return self._store.load(name)
 
-    def _keep(self, cell: Cell, writes: list[Write]) -> None:
+    def _persist(self, cell: Cell, writes: list[Write]) -> None:
         assert self._store is not None, "_load has refused durable actors without a store"
         self._store.apply(writes)
         cell.holding = True

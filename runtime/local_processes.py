@@ -77,7 +77,7 @@ class LocalProcess:
     def is_alive(self) -> bool:
         return self.popen is not None and self.popen.poll() is None
 
-    def takes_part(self) -> bool:
+    def is_ready(self) -> bool:
         """Whether the master or agent is ready. Raises Unavailable, with the log's tail, if it exited before that."""
         if self.ready.exists():
             return True
@@ -88,7 +88,7 @@ class LocalProcess:
     def wait_ready(self, limit_s: float = START_LIMIT_S) -> None:
         """Wait until the process is ready. Raises Unavailable, with the log's tail, if it does not become ready."""
         began_s = time.monotonic()
-        while not self.takes_part():
+        while not self.is_ready():
             if (waited_s := time.monotonic() - began_s) > limit_s:
                 raise Unavailable(f"{self.name} takes no part after {limit_s:g} s; its last words:\n{self.tail()}")
             time.sleep(max(LOOK_AGAIN_S, waited_s / 20))

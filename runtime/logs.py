@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Literal, TextIO, get_args
 
 import msgspec
+from msgspec import Struct
 
 from ..protocol.errors import ConfigError
 
@@ -88,9 +89,9 @@ class Log:
     def close(self) -> None:
         """Report the pending counts of suppressed lines. The stream belongs to the caller and stays open."""
         for seen in self._seen.values():
-            self._tell(seen)
+            self._report_suppressed(seen)
         for seen in self._kinds.values():
-            self._tell_kind(seen)
+            self._report_suppressed_kind(seen)
         self._seen.clear()
         self._kinds.clear()
 
@@ -102,11 +103,11 @@ class Log:
         key = f"{level}|{event}|{actor}|{plain}"
         seen = self._seen.get(key)
         if seen is not None and now_s >= seen.until_s:
-            self._tell(self._seen.pop(key))
+            self._report_suppressed(self._seen.pop(key))
             seen = None
         if seen is None:
             if len(self._seen) >= MAX_WATCHED:
-                self._tell(self._seen.popitem(last=False)[1])
+                self._report_suppressed(self._seen.popitem(last=False)[1])
             seen = self._seen[key] = _Seen(now_s + WINDOW_S, level, event, actor)
         seen.count += 1
         if seen.count <= BURST:
@@ -115,16 +116,16 @@ class Log:
     def _sweep(self, now_s: float) -> None:
         self._swept_s = now_s
         for key in [key for key, seen in self._seen.items() if now_s >= seen.until_s]:
-            self._tell(self._seen.pop(key))
+            self._report_suppressed(self._seen.pop(key))
         for kind in [kind for kind, seen in self._kinds.items() if now_s >= seen.until_s]:
-            self._tell_kind(self._kinds.pop(kind))
+            self._report_suppressed_kind(self._kinds.pop(kind))
 
-    def _tell(self, seen: _Seen) -> None:
+    def _report_suppressed(self, seen: _Seen) -> None:
         if seen.count > BURST:
             fields = {"event": seen.event, "count": seen.count - BURST, "window_s": int(WINDOW_S)}
             self._write_some(self._wall_s(), seen.level, "repeated", seen.actor, "", fields)
 
-    def _tell_kind(self, seen: _Seen) -> None:
+    def _report_suppressed_kind(self, seen: _Seen) -> None:
         if seen.count > BURST_OF_KIND:
             fields = {"event": seen.event, "count": seen.count - BURST_OF_KIND, "window_s": int(WINDOW_S)}
             self._write(self._wall_s(), seen.level, "left_out", seen.actor, "", fields)
@@ -139,7 +140,7 @@ class Log:
         key = (level, event, f"{family} {fields.get('principal')}" if event == "order" else family)
         kind = self._kinds.get(key)
         if kind is not None and now_s >= kind.until_s:
-            self._tell_kind(self._kinds.pop(key))
+            self._report_suppressed_kind(self._kinds.pop(key))
             kind = None
         if kind is None:
             kind = self._kinds[key] = _Seen(now_s + WINDOW_S, level, event, family)
@@ -177,17 +178,14 @@ class MemoryLog(Log):
         return [line for line in self.lines if line["event"] == event]
 
 
-class _Seen:
+class _Seen(Struct, eq=False):
     """How often an event was seen in its window."""
 
-    __slots__ = ("actor", "count", "event", "level", "until_s")
-
-    def __init__(self, until_s: float, level: str, event: str, actor: str) -> None:
-        self.until_s = until_s
-        self.level = level
-        self.event = event
-        self.actor = actor
-        self.count = 0
+    until_s: float
+    level: str
+    event: str
+    actor: str
+    count: int = 0
 
 
 def _plain(value: Any) -> Any:

@@ -176,11 +176,11 @@ class Runtime(CommittingLoop):
             self._thread_calls.append(lambda: call(*args))
             if len(self._thread_calls) == 1:
                 try:
-                    self._loop.call_soon_threadsafe(self._take_thread_calls)
+                    self._loop.call_soon_threadsafe(self._run_thread_calls)
                 except RuntimeError as error:
                     raise Unavailable("the runtime's loop is closed") from error
 
-    def _take_thread_calls(self) -> None:
+    def _run_thread_calls(self) -> None:
         with self._thread_lock:
             calls, self._thread_calls = self._thread_calls, deque()
         for call in calls:

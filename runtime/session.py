@@ -76,7 +76,7 @@ def run(
         pass
     else:
         raise LocalError("run() blocks this thread's asyncio loop; use `async with running(framework)` there")
-    ours = _signals_nobody_handles()
+    ours = _unhandled_signals()
 
     async def main() -> F:
         session = _framework_session(framework, Connection(masters, key_dir, insecure), state_dir, log)
@@ -277,7 +277,7 @@ async def _run_executor(
     session.result()
 
 
-def _signals_nobody_handles() -> list[signal.Signals]:
+def _unhandled_signals() -> list[signal.Signals]:
     """Those of SIGINT and SIGTERM that still have Python's default handlers; none outside the main thread."""
     if threading.current_thread() is not threading.main_thread():
         return []

@@ -23,7 +23,7 @@ from ..protocol.errors import DiskFull, LocalError, StorageError
 from ..protocol.messages.base import Record
 from ..transport.codec import decode_record, encode_record
 from .reserve import REFUSED, is_full, is_read_only, remedy
-from .store_seals import REPAIR, MarkFile, Seals, begin, connect_to_read, look_through
+from .store_seals import REPAIR, MarkFile, Seals, connect_to_read, create_tables, verify_store
 
 Write = tuple[str, str, Record | None]
 """`(actor, key, record)`: store the record under this actor's key; None deletes the key."""
@@ -118,7 +118,7 @@ class SqliteStore:
     is full, and returns whether it freed space.
 
     Raises DiskFull if there is no space to open the store, and StorageError if it is locked by another process,
-    damaged, from a newer version, or cannot be opened. The error text gives the fix.
+    damaged, of another schema, or cannot be opened. The error text gives the fix.
     """
 
     def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
@@ -306,7 +306,7 @@ def _opened(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
     try:
         # Private, because it holds task environments. SQLite gives its side files the same mode.
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
-        version, seals = look_through(path)
+        seals = verify_store(path)
         database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
     except OSError as error:
         if error.errno in REFUSED:
@@ -321,7 +321,7 @@ def _opened(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
         database.execute("PRAGMA synchronous = FULL")
         database.execute(f"PRAGMA wal_autocheckpoint = {WAL_PAGES}")
         if seals is None:
-            seals = begin(database, version)
+            seals = create_tables(database)
             sync_directory(path.parent)  # otherwise a power failure could leave the mark without its database
         mark = MarkFile(path)
     except sqlite3.Error as error:

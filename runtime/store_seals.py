@@ -20,8 +20,6 @@ from ..protocol.errors import StorageError
 from .high_water import MARK_BYTES, decode_mark, encode_mark
 
 SCHEMA_VERSION = 2
-SEALED_SINCE = 2
-"""The first schema version with record checksums."""
 APPLICATION_ID = 0x6D616374
 """In the file's header, so that no other program's database is taken for ours ("mact")."""
 MARK_ENDING = ".mark"
@@ -67,7 +65,7 @@ class Seals:
         """The checksum of `record` under this store, actor and key."""
         return zlib.crc32(record, zlib.crc32(f"{actor}\0{key}\0".encode(), self._seed))
 
-    def take(self, actor: object, key: object, record: object, seal: object) -> bool:
+    def add_row(self, actor: object, key: object, record: object, seal: object) -> bool:
         """Verify and count a row while opening the store. Returns False if it is corrupt, which may include values of
         the wrong type."""
         if not (isinstance(actor, str) and isinstance(key, str) and isinstance(record, bytes)):
@@ -178,10 +176,10 @@ def connect_to_read(path: Path) -> sqlite3.Connection:
     return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True, isolation_level=None)
 
 
-def look_through(path: Path) -> tuple[int, Seals | None]:
-    """Verify the store at `path`. Returns its schema version (0 for a new file) and checksums (None if it has none).
+def verify_store(path: Path) -> Seals | None:
+    """Verify the store at `path`. Returns its checksums, or None for a new file.
 
-    Raises StorageError if it is foreign, newer or corrupt, and sqlite3.Error for problems that SQLite detects.
+    Raises StorageError if it is foreign, of another schema or corrupt, and sqlite3.Error for what SQLite detects.
     """
     with closing(connect_to_read(path)) as database:
         version: int = database.execute("PRAGMA user_version").fetchone()[0]
@@ -189,17 +187,18 @@ def look_through(path: Path) -> tuple[int, Seals | None]:
         tables: int = database.execute("SELECT count(*) FROM sqlite_schema").fetchone()[0]
         if tables and ours != APPLICATION_ID:
             raise StorageError(f"{path}: is a database of another program; give this process a directory of its own")
-        if version > SCHEMA_VERSION:
+        if tables and version != SCHEMA_VERSION:
             raise StorageError(
-                f"{path}: was written by a newer release (schema {version}, this one knows {SCHEMA_VERSION}); "
+                f"{path}: was written by another release (schema {version}, this one knows {SCHEMA_VERSION}); "
                 f"run that release, or move the file away to begin anew"
             )
         found: str = database.execute("PRAGMA quick_check(1)").fetchone()[0]
         if found != "ok":
             raise StorageError(f"{path}: is damaged ({' '.join(found.split())}); {REPAIR}")
-        if not tables:
-            _check_unbegun(path)
-        return (version, _checked(database, path)) if version >= SEALED_SINCE else (version, None)
+        if tables:
+            return _checked(database, path)
+        _check_never_written(path)
+        return None
 
 
 def _checked(database: sqlite3.Connection, path: Path) -> Seals:
@@ -209,7 +208,7 @@ def _checked(database: sqlite3.Connection, path: Path) -> Seals:
     if not commits:
         raise StorageError(f"{path}: is damaged: no summary of its records is left; {REPAIR}")
     seals = Seals(store, commits)
-    damaged = [f"{actor}/{key}" for actor, key, record, seal, _ in rows if not seals.take(actor, key, record, seal)]
+    damaged = [f"{actor}/{key}" for actor, key, record, seal, _ in rows if not seals.add_row(actor, key, record, seal)]
     if damaged:
         raise StorageError(f"{path}: is damaged: {_named(damaged)} are not as they were written; {REPAIR}")
     _check_end(path, seals)
@@ -261,23 +260,19 @@ def _end_of_log(path: Path) -> str:
     return f"{log}, byte {_WAL_HEADER_BYTES + frames * (page_bytes + _FRAME_HEADER_BYTES)}"
 
 
-def _check_unbegun(path: Path) -> None:
+def _check_never_written(path: Path) -> None:
     """Raise StorageError if the mark shows that the empty store at `path` once had data."""
     _, commits = read_mark(path)
     if commits:
         raise StorageError(f"{path}: is gone or empty, and {commits} transactions were safe in it; {REPAIR}")
 
 
-def begin(database: sqlite3.Connection, version: int) -> Seals:
-    """Create the tables of a new store, or migrate the records of schema 1, which had no checksums."""
+def create_tables(database: sqlite3.Connection) -> Seals:
+    """Create the tables of a new store, and return its checksums."""
     seals = Seals(os.urandom(16))
     database.execute("BEGIN IMMEDIATE")
-    rows: Kept = []
-    if version:
-        rows = database.execute("SELECT actor, key, record FROM kept").fetchall()
-        database.execute("DROP TABLE kept")
     database.execute(TABLE)
-    written = seals.write(database, rows, ())
+    written = seals.write(database, (), ())
     database.execute(f"PRAGMA application_id = {APPLICATION_ID}")
     database.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
     database.execute("COMMIT")

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVarTuple
 
 import msgspec
+from msgspec import Struct
 
 from ..actors.actor import Send
 from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
@@ -73,14 +74,11 @@ class PortCell:
         self.started = False
 
 
-class LostLink:
+class LostLink(Struct, eq=False):
     """An inbox entry that notifies an actor or a listening port of the lost link with `node`."""
 
-    __slots__ = ("cell", "node")
-
-    def __init__(self, cell: Cell | PortCell, node: Node) -> None:
-        self.cell = cell
-        self.node = node
+    cell: Cell | PortCell
+    node: Node
 
 
 _NO_MESSAGE = Refused(reason="link-lost", text="")
@@ -203,7 +201,7 @@ class MessageLoop(ActorSystem):
     def _turn(self) -> None:
         """Run one turn. This is the hot loop: any work here adds to the cost of every message."""
         while self._urgent:
-            self._turn_rarer(*self._urgent.popleft())
+            self._handle_rare_entry(*self._urgent.popleft())
         inbox = self._inbox
         routes = self._routes
         monotonic_ns = time.monotonic_ns
@@ -214,7 +212,7 @@ class MessageLoop(ActorSystem):
         for _ in range(count):
             target, sender, principal, cause, message = inbox.popleft()
             if not isinstance(target, Cell):
-                self._turn_rarer(target, sender, principal, cause, message)
+                self._handle_rare_entry(target, sender, principal, cause, message)
                 continue
             actor = target.actor
             if actor is None:
@@ -230,11 +228,11 @@ class MessageLoop(ActorSystem):
                 if effects:
                     first = effects[0]
                     if len(effects) > 1 or type(first) is not Send or target.holding:
-                        self._carry_out(target, effects)
+                        self._apply_effects(target, effects)
                     elif first.to in routes:
                         inbox.append((routes[first.to], target.address, LOCAL, cause, first.message))
                     else:
-                        self._send_away(target.spec.name, target.address, cause, first.to, first.message)
+                        self._send_unrouted(target.spec.name, target.address, cause, first.to, first.message)
                     effects.clear()
             except Exception as error:  # noqa: BLE001 whatever it was, it is the actor's failure
                 self._crashed(target, error)
@@ -248,7 +246,7 @@ class MessageLoop(ActorSystem):
             self._fire_due()  # so that an update and the offer of the freed resources leave in one frame
         self._finish_turn()
 
-    def _turn_rarer(
+    def _handle_rare_entry(
         self, target: PortCell | LostLink, sender: Address, principal: Principal, cause: str, message: Message
     ) -> None:
         cell = target.cell if isinstance(target, LostLink) else target
@@ -299,9 +297,9 @@ class MessageLoop(ActorSystem):
         if target is not None:
             self._inbox.append((target, sender, LOCAL, cause, message))
         else:
-            self._send_away(name, sender, cause, to, message)
+            self._send_unrouted(name, sender, cause, to, message)
 
-    def _send_away(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
+    def _send_unrouted(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
         """Like `_send_from`, for an address that is not in `_routes`."""
         node, transport = to.rpartition("/")[0], self.transport
         if not node or transport is None or node == transport.node:
@@ -344,7 +342,7 @@ class MessageLoop(ActorSystem):
         if target is not None:
             self._inbox.append((target, cell.address, LOCAL, cause, message))
         else:
-            self._send_away(cell.spec.name, cell.address, cause, to, message)
+            self._send_unrouted(cell.spec.name, cell.address, cause, to, message)
 
     def _arm(self, cell: Cell, name: str, delay_us: int) -> None:
         self._timers.arm(cell, name, time.monotonic_ns() // 1_000 + delay_us)

@@ -53,7 +53,7 @@ class ManagedProcess(LocalProcess):
         """Wait until the process is ready; a framework is ready at once. Raises Trouble if the process exits."""
         deadline = time.monotonic() + START_LIMIT_S
         try:
-            while self.kind != "framework" and not self.takes_part():
+            while self.kind != "framework" and not self.is_ready():
                 if time.monotonic() > deadline:
                     raise Trouble(f"{self.name} did not start:\n{self.tail()}")
                 await asyncio.sleep(LOOK_AGAIN_S)

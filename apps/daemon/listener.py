@@ -62,8 +62,6 @@ class Listener:
             line = self._port_file().read_text(errors="replace")
         except OSError:
             return 0
-        if line.isascii() and line.isdigit():
-            return int(line)  # written by an older release, without a checksum
         try:
             return int(unseal_line(line).removeprefix("port "))
         except (Unusable, ValueError) as error:

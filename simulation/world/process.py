@@ -227,7 +227,7 @@ class Process(ActorSystem):
     def _load(self, name: str) -> Mapping[str, Record]:
         return self.host.disk.load(name)
 
-    def _keep(self, cell: Cell, writes: list[Write]) -> None:
+    def _persist(self, cell: Cell, writes: list[Write]) -> None:
         disk = self.host.disk
         batch = disk.write(writes)
         cell.holding = True

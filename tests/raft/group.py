@@ -163,7 +163,7 @@ class Group:
             replica.take_snapshot(self.keep_entries)
         replica.members.settle()
         self.keep_identity(name)
-        self._found_if_needed(name)
+        self._propose_founding(name)
         self.complaints += [(name, text) for text in replica.members.complaints]
         replica.members.complaints.clear()
 
@@ -177,7 +177,7 @@ class Group:
         """(A place to plant a bug.)"""
         replica.journal.sync()
 
-    def _found_if_needed(self, name: str) -> None:
+    def _propose_founding(self, name: str) -> None:
         replica = self.up[name]
         term = replica.engine.term
         if replica.members.identity.founding and replica.leadership.ready and self._founding[name] != term:

@@ -147,7 +147,7 @@ def test_a_learner_is_let_in_and_then_counts() -> None:
     old = group.files["c"]
     replaced(group, "c")
     assert group.up["c"].state == "learner"
-    assert not group.up["c"].members.may_stand
+    assert not group.up["c"].members.may_campaign
     group.until(lambda: not group.up["c"].members.waiting)
     group.until(group.same)
     assert group.weight("c") == 5
@@ -446,7 +446,7 @@ def test_a_founder_that_was_wiped_is_nobodys() -> None:
     with pytest.raises(StorageError, match=r"another disk \(\w{8}\) of this master, c, which was initialized twice"):
         group.run(5)
     assert group.up["c"].engine.term == 0
-    assert not group.up["c"].members.may_stand
+    assert not group.up["c"].members.may_campaign
 
 
 def test_a_founder_never_takes_another_disk_for_the_same() -> None:
@@ -469,7 +469,7 @@ def test_nobody_votes_before_all_are_known_to_know_each_other() -> None:
     group = Group(3)
     group.lose = lambda letter: (letter.source, letter.destination) == ("a", "b")
     group.run(10)
-    assert not group.up["a"].members.may_stand
+    assert not group.up["a"].members.may_campaign
     assert group.up["a"].members.missing == ("b",)
     assert not any(replica.engine.leads for replica in group.up.values())
     group.heal()

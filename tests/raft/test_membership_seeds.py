@@ -146,9 +146,9 @@ def test_replacing_loses_nothing(seed: int) -> None:
 @pytest.mark.slow
 def test_counting_a_new_disk_from_the_log_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """(A planted bug: the new disk commits its own admission.)"""
-    begin_anew = Leadership._begin_anew
+    begin_anew = Leadership._reset_progress
     monkeypatch.setattr(Membership, "counts", lambda self, name, disk: self.disk_of(name) == disk != "")
-    monkeypatch.setattr(Leadership, "_begin_anew", lambda self, name, counts: begin_anew(self, name, True))
+    monkeypatch.setattr(Leadership, "_reset_progress", lambda self, name, counts: begin_anew(self, name, True))
     for seed in range(400):
         try:
             run(seed)

@@ -152,7 +152,7 @@ def test_a_learner_that_votes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
             self.leadership.replace(peer, message.origin.storage_id)
 
     monkeypatch.setitem(Replica._HANDLERS, Hello, on_hello)
-    monkeypatch.setattr(Membership, "may_stand", property(lambda self: not self.missing))
+    monkeypatch.setattr(Membership, "may_campaign", property(lambda self: not self.missing))
     monkeypatch.setattr(Membership, "counts", lambda self, name, storage_id: True)
     monkeypatch.setattr(Membership, "knows", lambda self, name, storage_id: True)
     with pytest.raises(AssertionError):

@@ -41,11 +41,11 @@ def test_without_any_all_is_refused_and_after_a_while_others_lead() -> None:
     assert [room.blocked("/w: the disk is full"), room.blocked("/w: it is read-only")] == [True, False]
     assert room.refusal(OLD) == "This master can keep nothing now: /w: it is read-only"
     assert room.condition == "nothing can be kept: /w: it is read-only"
-    assert not room.must_stand_down()
+    assert not room.must_step_down()
     clock.now_us += STAND_DOWN_US
-    assert room.must_stand_down()
+    assert room.must_step_down()
     room.blocked_since_us = 0
-    assert not room.must_stand_down()
+    assert not room.must_step_down()
 
 
 @pytest.mark.parametrize(("leads", "others"), [(True, ("b",)), (True, ()), (False, ("b",))])

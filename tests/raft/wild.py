@@ -104,7 +104,7 @@ class Wild:
         if roll < how.crash:
             self._crash(rng.choice(group.names))
         elif roll < how.crash + how.cut:
-            self._cut()
+            self._truncate_log()
         elif roll < how.crash + how.cut + how.submit:
             for name in list(group.up):
                 if group.up[name].leadership.ready:
@@ -167,7 +167,7 @@ class Wild:
             files.append(replica.journal._segments[-1].name, b"".join(run.records))
         files.tear(self.rng)
 
-    def _cut(self) -> None:
+    def _truncate_log(self) -> None:
         rng, group = self.rng, self.group
         if group.cut and rng.random() < 0.5:
             group.cut.clear()

@@ -148,13 +148,14 @@ def test_a_killed_process_leaves_its_commits_and_no_lock(tmp_path: Path) -> None
     store.close()
 
 
-def test_a_newer_schema_is_left_alone(tmp_path: Path) -> None:
+@pytest.mark.parametrize("schema", [1, 7])
+def test_another_schema_is_left_alone(tmp_path: Path, schema: int) -> None:
     SqliteStore(tmp_path / "state.db").close()
     with sqlite3.connect(tmp_path / "state.db") as database:
-        database.execute("PRAGMA user_version = 7")
+        database.execute(f"PRAGMA user_version = {schema}")
     database.close()
 
-    with pytest.raises(StorageError, match=r"newer release \(schema 7, this one knows 2\)"):
+    with pytest.raises(StorageError, match=rf"another release \(schema {schema}, this one knows 2\)"):
         SqliteStore(tmp_path / "state.db")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import sqlite3
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,6 @@ from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.messages.records import UserRecord
 from mesos_actor.runtime.store import SqliteStore
 from mesos_actor.runtime.store_seals import marked
-from mesos_actor.transport.codec import encode_record
 
 
 def kept(store: SqliteStore, *numbers: int) -> None:
@@ -116,23 +114,3 @@ def test_a_former_record_in_the_place_of_a_newer_one_is_noticed(store: SqliteSto
 
     with pytest.raises(StorageError, match="former records are in it again"):
         SqliteStore(store.path)
-
-
-def test_a_store_of_the_former_schema_is_taken_over_and_sealed(tmp_path: Path) -> None:
-    path = tmp_path / "state.db"
-    with sqlite3.connect(path) as database:
-        database.execute("PRAGMA journal_mode = WAL")
-        database.execute(
-            "CREATE TABLE kept (actor TEXT, key TEXT, record BLOB NOT NULL, PRIMARY KEY (actor, key)) WITHOUT ROWID"
-        )
-        database.execute("INSERT INTO kept VALUES ('agent', 'identity', ?)", (encode_record(UserRecord(b"me")),))
-        database.execute(f"PRAGMA application_id = {0x6D616374}")
-        database.execute("PRAGMA user_version = 1")
-    database.close()
-    store = SqliteStore(path)
-    assert store.load("agent") == {"identity": UserRecord(b"me")}
-    store.close()
-
-    path.write_bytes(path.read_bytes().replace(b"me", b"it"))
-    with pytest.raises(StorageError, match="'agent/identity'"):
-        SqliteStore(path)

@@ -113,8 +113,6 @@ def test_a_damaged_port_is_not_taken_for_another(tmp_path: Path) -> None:
     process.listener.log = log = MemoryLog()
     path = process.listener._port_file()
     path.parent.mkdir(parents=True)
-    path.write_text("40123")  # an earlier release
-    assert process.listener._remembered_port() == 40_123
     path.write_text(seal_line("port 40123"))
     assert process.listener._remembered_port() == 40_123
     whole = path.read_bytes()
@@ -161,7 +159,7 @@ def test_a_master_that_does_not_know_us_is_explained_at_once(tmp_path: Path) -> 
     assert "--insecure" in line["text"]
 
 
-@pytest.mark.skipif(possible_here().name == "cgroups", reason="this host can do cgroups")
+@pytest.mark.skipif(possible_here().name == "cgroups", reason="not applicable: this host can do cgroups")
 def test_an_agent_of_a_cluster_refuses_a_host_that_cannot_keep_limits(tmp_path: Path) -> None:
     process = host(tmp_path, masters="127.0.0.1:5050", role_as="agent")
 
@@ -169,7 +167,7 @@ def test_an_agent_of_a_cluster_refuses_a_host_that_cannot_keep_limits(tmp_path: 
         isolation_of(process)
 
 
-@pytest.mark.skipif(possible_here().name == "cgroups", reason="this host can do cgroups")
+@pytest.mark.skipif(possible_here().name == "cgroups", reason="not applicable: this host can do cgroups")
 def test_the_trial_goes_on_without_limits_and_says_so_to_the_master(tmp_path: Path) -> None:
     process = host(tmp_path)
     process.log = log = MemoryLog()

@@ -12,7 +12,11 @@ import pytest
 from mesos_actor.isolation.selection import possible_here
 from tests import no_literals
 
-SHELL = ("tests/apps/", "tests/isolation/", "tests/runtime/", "tests/transport/")
+ROOT = Path(__file__).resolve().parents[1]
+SHELL = (
+    *(f"tests/{folder}/" for folder in ("apps", "isolation", "runtime", "transport")),
+    *(f"{path.relative_to(ROOT)}/" for path in sorted(ROOT.glob("tests/features/*/shell"))),
+)
 
 for profile, examples in (("ci", 30), ("thorough", 60)):
     hypothesis.settings.register_profile(

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.structure.sources import ROOT, modules, nodes, tree
 
 MAY_IMPORT = {
     "protocol": (),
@@ -62,26 +62,21 @@ PURE_STANDARD_LIBRARY = {
 }
 
 
-def _modules(*folders: str) -> list[Path]:
-    return sorted(p for folder in folders for p in (ROOT / folder).rglob("*.py") if "__pycache__" not in p.parts)
-
-
 def _shown(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
 def _pure_modules() -> list[Path]:
     """They touch no clock, no randomness of their own, no file, socket or thread."""
-    return [path for path in _modules("protocol", "actors", "features") if "shell" not in path.relative_to(ROOT).parts]
+    return [path for path in modules("protocol", "actors", "features") if "shell" not in path.relative_to(ROOT).parts]
 
 
 def _name(path: Path) -> str:
     return "mesos_actor." + _shown(path).removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
-@functools.cache
 def _import_nodes(path: Path) -> list[ast.Import | ast.ImportFrom]:
-    return [node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Import | ast.ImportFrom)]
+    return [node for node in nodes(path) if isinstance(node, ast.Import | ast.ImportFrom)]
 
 
 @functools.cache
@@ -94,13 +89,14 @@ def _imports(path: Path) -> list[tuple[str, int]]:
             continue
         module = resolve_name("." * node.level + (node.module or ""), _name(path.parent))
         inside = [f"{module}.{alias.name}" for alias in node.names]
-        modules = [name for name in inside if _is_module(name)]
-        found += [(name, node.lineno) for name in modules]
-        if len(modules) < len(inside):
+        submodules = [name for name in inside if _is_module(name)]
+        found += [(name, node.lineno) for name in submodules]
+        if len(submodules) < len(inside):
             found.append((module, node.lineno))
     return found
 
 
+@functools.cache
 def _is_module(name: str) -> bool:
     path = ROOT / name.removeprefix("mesos_actor.").replace(".", "/")
     return name.startswith("mesos_actor.") and (path.with_suffix(".py").is_file() or path.is_dir())
@@ -109,7 +105,7 @@ def _is_module(name: str) -> bool:
 @pytest.mark.parametrize("folder", MAY_IMPORT)
 def test_a_folder_imports_only_what_stands_above_it(folder: str) -> None:
     bad = []
-    for path in _modules(folder):
+    for path in modules(folder):
         for name, line in _imports(path):
             package, _, rest = name.partition(".")
             other = rest.partition(".")[0]
@@ -122,7 +118,7 @@ def test_a_folder_imports_only_what_stands_above_it(folder: str) -> None:
 @pytest.mark.parametrize("feature", FEATURES)
 def test_a_feature_imports_only_the_features_before_it(feature: str) -> None:
     later = tuple(f"mesos_actor.features.{name}." for name in FEATURES[FEATURES.index(feature) + 1 :])
-    found = [(_shown(path), line, name) for path in _modules(f"features/{feature}") for name, line in _imports(path)]
+    found = [(_shown(path), line, name) for path in modules(f"features/{feature}") for name, line in _imports(path)]
 
     assert found and [one for one in found if f"{one[2]}.".startswith(later)] == []
 
@@ -135,7 +131,7 @@ def test_imports_inside_the_product_are_relative() -> None:
     """An absolute one goes through a link in mesos_actor/, where an editor finds a second copy of every file."""
     absolute = [
         f"{_shown(path)}:{node.lineno}"
-        for path in _modules(*MAY_IMPORT)
+        for path in modules(*MAY_IMPORT)
         for node in _import_nodes(path)
         for name in ([alias.name for alias in node.names] if isinstance(node, ast.Import) else [node.module or ""])
         if not getattr(node, "level", 0) and name.removeprefix("mesos_actor.").partition(".")[0] in MAY_IMPORT
@@ -146,7 +142,7 @@ def test_imports_inside_the_product_are_relative() -> None:
 
 def test_no_modules_import_each_other() -> None:
     graph = {}
-    for path in _modules(*MAY_IMPORT):
+    for path in modules(*MAY_IMPORT):
         graph[_name(path)] = {imported for imported, _ in _imports(path)} - {_name(path)}
     left = set(graph)
     while free := {name for name in left if not graph[name] & left}:
@@ -170,19 +166,26 @@ def test_pure_modules_import_nothing_that_touches_the_world() -> None:
     )
 
 
+def _called(function: ast.expr) -> str:
+    """`name` or `name.attribute`; only the last part of a longer expression."""
+    if isinstance(function, ast.Attribute):
+        return f"{getattr(function.value, 'id', '')}.{function.attr}"
+    return getattr(function, "id", "")
+
+
 def _is_impure(node: ast.AST) -> bool:
     if isinstance(node, ast.Attribute):
         return isinstance(node.value, ast.Name) and node.value.id == "random" and node.attr != "Random"
-    return isinstance(node, ast.Call) and ast.unparse(node.func) in ("open", "input", "eval", "exec", "random.Random")
+    return isinstance(node, ast.Call) and _called(node.func) in ("open", "input", "eval", "exec", "random.Random")
 
 
 def test_pure_modules_use_random_for_its_type_only() -> None:
-    nodes = ((path, node) for path in _pure_modules() for node in ast.walk(ast.parse(path.read_text())))
+    found = ((path, node) for path in _pure_modules() for node in nodes(path))
 
-    assert [f"{_shown(path)}: {ast.unparse(node)}" for path, node in nodes if _is_impure(node)] == []
+    assert [f"{_shown(path)}: {ast.unparse(node)}" for path, node in found if _is_impure(node)] == []
 
 
-@pytest.mark.parametrize("path", _modules("raft"), ids=_shown)
+@pytest.mark.parametrize("path", modules("raft"), ids=_shown)
 def test_raft_knows_no_network_and_one_module_of_it_knows_pysyncobj(path: Path) -> None:
     outside = {name.partition(".")[0] for name, _ in _imports(path)}
 
@@ -192,14 +195,14 @@ def test_raft_knows_no_network_and_one_module_of_it_knows_pysyncobj(path: Path) 
 
 def test_every_source_folder_is_linked_and_told() -> None:
     """A new folder needs a link inside mesos_actor/, and words that say what lives there."""
-    packages = {str(path.parent.relative_to(ROOT)) for path in _modules(*MAY_IMPORT)}
+    packages = {str(path.parent.relative_to(ROOT)) for path in modules(*MAY_IMPORT)}
 
     assert [folder for folder in MAY_IMPORT if not (ROOT / "mesos_actor" / folder).is_symlink()] == []
     assert [name for name in sorted(packages) if not ast.get_docstring(_opening(name))] == []
 
 
 def _opening(package: str) -> ast.Module:
-    return ast.parse((ROOT / package / "__init__.py").read_text())
+    return tree(ROOT / package / "__init__.py")
 
 
 def test_no_module_is_imported_under_two_names() -> None:

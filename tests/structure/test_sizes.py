@@ -6,19 +6,26 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.structure.sources import ROOT, modules, nodes, tree
+
 MODULE_LINES = 800
 FUNCTION_LINES = 70
 HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
-SOURCE_FOLDERS = ("protocol", "actors", "transport", "runtime", "isolation", "raft", "features", "simulation", "apps")
-SOURCES = sorted(
-    p
-    for folder in (*SOURCE_FOLDERS, "benchmarks", "examples")
-    for p in (ROOT / folder).rglob("*.py")
-    if "__pycache__" not in p.parts
-)
+BUDGETS = {
+    "protocol": 10_100,
+    "actors": 28_000,
+    "transport": 4_600,
+    "runtime": 4_800,
+    "raft": 6_000,
+    "isolation": 28_000,
+    "features": 35_500,
+    "simulation": 13_800,
+    "apps": 13_600,
+}
+"""The most lines of Python in each source folder. Raising one needs a reason in docs/design.md."""
+SOURCES = modules(*BUDGETS, "benchmarks", "examples")
 
 
 def _length(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
@@ -27,8 +34,8 @@ def _length(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
     return (node.end_lineno or 0) - body[0].lineno + 1 if body else 0
 
 
-def _long_functions(tree: ast.Module) -> Iterator[str]:
-    for node in ast.walk(tree):
+def _long_functions(path: Path) -> Iterator[str]:
+    for node in nodes(path):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             handler = any(isinstance(d, ast.Call) and ast.unparse(d.func) == "handles" for d in node.decorator_list)
             limit = HANDLER_LINES if handler else FUNCTION_LINES
@@ -38,16 +45,21 @@ def _long_functions(tree: ast.Module) -> Iterator[str]:
 
 def _faults(path: Path) -> Iterator[str]:
     text = path.read_text()
-    tree = ast.parse(text)
     if len(text.splitlines()) > MODULE_LINES:
         yield f" has more than {MODULE_LINES} lines"
     if path.stem in BANNED_NAMES:
         yield " has a name that tells nothing"
-    if text.strip() and not ast.get_docstring(tree):
+    if text.strip() and not ast.get_docstring(tree(path)):
         yield " has no docstring"
-    yield from _long_functions(tree)
+    yield from _long_functions(path)
 
 
 def test_modules_and_functions_are_small_and_modules_say_what_they_are() -> None:
     assert SOURCES
     assert [f"{path.relative_to(ROOT)}:{fault}" for path in SOURCES for fault in _faults(path)] == []
+
+
+def test_every_source_folder_keeps_its_budget() -> None:
+    lines = {folder: sum(path.read_text().count("\n") for path in modules(folder)) for folder in BUDGETS}
+
+    assert {folder: count for folder, count in lines.items() if count > BUDGETS[folder]} == {}

@@ -22,6 +22,7 @@ from tests.isolation.exec_sessions.port_bench import ID, RunningTask
 IMAGE = os.environ.get("TEST_DOCKER_IMAGE", "")
 
 
+@pytest.mark.thorough
 @pytest.mark.skipif(not IMAGE, reason="needs Docker Engine and TEST_DOCKER_IMAGE")
 def test_a_session_has_the_tasks_user_and_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(benches, "DEADLINE_S", 300.0)

@@ -134,7 +134,7 @@ def test_map_refuses_alike(pool: Executor) -> None:
 @pytest.mark.parametrize("chunksize", [1, 3])
 def test_map_takes_no_more_than_its_buffer_ahead(pool: Executor, chunksize: int) -> None:
     if isinstance(pool, ProcessPoolExecutor) and not SINCE_3_14:
-        pytest.skip("Python has buffersize since 3.14")
+        pytest.skip("not applicable: Python has buffersize since 3.14")
     taken = 0
 
     def numbers() -> Iterator[int]:

@@ -1,0 +1,25 @@
+"""The source files, each parsed once for all tests of the structure."""
+
+from __future__ import annotations
+
+import ast
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def modules(*folders: str) -> list[Path]:
+    """Return the Python files below these folders of the checkout, sorted."""
+    return sorted(path for folder in folders for path in (ROOT / folder).rglob("*.py"))
+
+
+@cache
+def tree(path: Path) -> ast.Module:
+    return ast.parse(path.read_text())
+
+
+@cache
+def nodes(path: Path) -> list[ast.AST]:
+    """Return all nodes of the file."""
+    return list(ast.walk(tree(path)))

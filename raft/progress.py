@@ -9,8 +9,41 @@ from msgspec import Struct, field
 from ..protocol.ids import Term
 from ..protocol.messages.containers import ReportCondition
 from ..protocol.messages.raft import SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
-from .clock_offset import APART_US, ClockOffset
 from .log import Journal
+
+WINDOW = 50
+"""After this many replies a slower one is accepted too, because clocks drift."""
+APART_US = 1_000_000
+"""Larger offsets are reported to operators."""
+
+
+class ClockOffset(Struct, eq=False):
+    """The clock offset of one other master. `ahead_us` is None before the first reply.
+
+    A simplified form of NTP (RFC 5905, section 8): it uses the recent reply with the shortest round trip, because the
+    error is at most half the round-trip time.
+    """
+
+    ahead_us: int | None = None
+    _took_us: int = 0
+    _age: int = 0
+
+    def answered(self, asked_us: int, theirs_us: int, now_us: int) -> None:
+        """Add a sample: request sent at `asked_us` and reply received at `now_us` on our clock, reply sent at
+        `theirs_us` on the other clock."""
+        took_us = now_us - asked_us
+        self._age += 1
+        if took_us < 0 or (self.ahead_us is not None and took_us > self._took_us and self._age <= WINDOW):
+            return
+        self.ahead_us, self._took_us, self._age = theirs_us - (asked_us + now_us) // 2, took_us, 0
+
+    @property
+    def apart_us(self) -> int:
+        """`ahead_us` if the offset reaches APART_US even allowing for measurement error, else 0."""
+        if self.ahead_us is None or abs(self.ahead_us) - self._took_us // 2 < APART_US:
+            return 0
+        return self.ahead_us
+
 
 SILENT_S = 5.0
 """A follower that has not answered for this long is reported. A restart takes less."""

@@ -11,10 +11,12 @@ program are not affected.
 
 from __future__ import annotations
 
+import _socket
 import hashlib
 import importlib.metadata
 import importlib.util
 import random
+import socket
 import sys
 import zlib
 from pathlib import Path
@@ -27,8 +29,14 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from ..protocol.errors import ConfigError
-from ..runtime.socket_repair import restore_inet_ntop
 from .log import Journal
+
+
+def restore_inet_ntop() -> None:
+    """Restore `socket.inet_ntop`. pysyncobj replaces it, for the whole program, with a function that works only on
+    Windows (findings/pysyncobj-import-breaks-inet-ntop.sh)."""
+    socket.inet_ntop = _socket.inet_ntop
+
 
 restore_inet_ntop()
 

@@ -9,8 +9,7 @@ from pathlib import Path
 
 from ...isolation.launcher.container import running_in
 from ...protocol.errors import ConfigError, DiskFull, StorageError
-from ...runtime.store import SqliteStore, lock_directory
-from ...runtime.store_seals import NAMED, REPAIR
+from ...runtime.store import NAMED, REPAIR, SqliteStore, lock_directory
 
 LOCK_ENDING = ".lock"
 

@@ -16,6 +16,7 @@ from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
 from ...features.user_actors.cluster import BaseCluster, ClassTable
 from ...features.user_actors.frames import LaneAddress
 from ...features.user_actors.incarnation import Observer
+from ...features.user_actors.shell.arrays import make_array
 from ...features.user_actors.supervisor import WORKER, NamespaceSpec
 from ...features.user_actors.turns import Promise
 from ...features.user_actors.worker import ActorExecutor, Worker
@@ -26,7 +27,6 @@ from ...protocol.messages.lane import LaneFrame
 from ...protocol.messages.scheduler import Posted
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender
-from ...runtime.arrays import make_array
 from ..world.guards import unguarded
 from ..world.host import Host
 from ..world.world import NotReached, World

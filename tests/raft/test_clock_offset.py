@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.raft.clock_offset import APART_US, WINDOW, ClockOffset
+from mesos_actor.raft.progress import APART_US, WINDOW, ClockOffset
 from mesos_actor.testing import cluster
 
 HOUR_US = 3_600_000_000

@@ -8,9 +8,9 @@ import pytest
 
 from mesos_actor.protocol.errors import DiskFull
 from mesos_actor.raft.files import DirectoryFiles
+from mesos_actor.raft.node import SnapshotWriter
 from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.raft.snapshot import Snapshot, SnapshotStore, snapshot_name
-from mesos_actor.raft.snapshot_writer import SnapshotWriter
 from mesos_actor.raft.state_machine import decode_image
 from tests.raft.group import Group, founded
 

@@ -25,7 +25,7 @@ from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.store import MemoryStore
 from mesos_actor.runtime.supervisor import RestartType
-from mesos_actor.runtime.timers import MIN_SWEEP, Timers
+from mesos_actor.runtime.turns import MIN_SWEEP, Timers
 from mesos_actor.transport.transport import Deliver, LinkLost
 
 PEER = Address("tcp://10.0.0.9:5050/peer")

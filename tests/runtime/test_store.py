@@ -17,8 +17,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.store import MAX_KEY_CHARS, MemoryStore, SqliteStore, Store
-from mesos_actor.runtime.store_seals import marked
+from mesos_actor.runtime.store import MAX_KEY_CHARS, MemoryStore, SqliteStore, Store, marked
 
 Open = Callable[[], Store]
 

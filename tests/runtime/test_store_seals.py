@@ -9,8 +9,7 @@ import pytest
 
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.store import SqliteStore
-from mesos_actor.runtime.store_seals import marked
+from mesos_actor.runtime.store import SqliteStore, marked
 
 
 def kept(store: SqliteStore, *numbers: int) -> None:

@@ -15,13 +15,13 @@ from functools import partial
 from typing import Any
 
 from ....protocol.errors import LocalError
-from ....runtime.arrays import make_array
 from ....runtime.logs import Log
 from ..api import Handler
 from ..caller import Call
 from ..client import Client
 from ..cluster import BaseCluster
 from ..frames import Outcome
+from .arrays import make_array
 
 MAX_PENDING = 20_000
 """Limit on a program's unfinished calls, at which `ask` and `tell` block."""

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ....runtime.arrays import make_array
 from ..worker import Worker
+from .arrays import make_array
 
 MAX_THREADS = 32
 """Limit on the blocking functions that run at once in one process. Further ones wait."""

@@ -258,7 +258,7 @@ class _Answers:
             return
         operation_id = getattr(message, "operation_id", None)
         if isinstance(message, Refused) and not message.operation_id and len(self._waiting) == 1:
-            # An old peer, or one that could not decode the request, refuses without an operation id.
+            # A peer that could not decode the request refuses without an operation id.
             operation_id = next(iter(self._waiting))
         _, future = self._waiting.get(operation_id, ("", None)) if operation_id else ("", None)
         if future is not None and not future.done():

@@ -5,8 +5,11 @@ Importing this module is cheap: the client is loaded at the first request.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from ..protocol.ids import OperationId
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -16,6 +19,11 @@ if TYPE_CHECKING:
     from .client import Client, Row
 
 T = TypeVar("T")
+
+
+def new_id() -> OperationId:
+    """Return an operation id for `Connection.order`. Unlike `client.new_id`, this does not load the client."""
+    return OperationId(os.urandom(12).hex())
 
 
 class Connection(NamedTuple):

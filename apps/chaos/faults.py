@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import shutil
 import signal
 import time
 from collections import Counter
@@ -18,11 +19,75 @@ from pathlib import Path
 from typing import Literal
 
 from ...runtime.local_processes import LOOK_AGAIN_S
-from . import bit_rot as rot
-from . import cloned_disks as copies
 from . import hosts
 from .leads import Leads
 from .processes import Kind, ManagedProcess, Trouble
+
+COPY_SUFFIX = "-copy"
+
+
+def copy_of(part: ManagedProcess, work_dir: Path) -> ManagedProcess:
+    """An agent like `part`, not started yet, in a copy of `work_dir`. Sandboxes are left out, because tasks write
+    there. Raises OSError."""
+    name = part.name + COPY_SUFFIX
+    directory = work_dir.with_name(name)
+    shutil.copytree(work_dir, directory, symlinks=True, ignore=_not_copied, dirs_exist_ok=True)
+    other = {str(work_dir): str(directory), str(part.ready): str(part.directory / f"{name}.ready")}
+    return ManagedProcess(part.kind, name, part.directory, [other.get(word, word) for word in part.command], part.env)
+
+
+def _not_copied(directory: str, names: list[str]) -> list[str]:
+    return [name for name in names if name == "sandboxes" or Path(directory, name).is_socket()]
+
+
+NOT_KEPT = ("sandboxes", "launcher", "images", "history")
+"""Subdirectories of a work directory that belong to tasks or to a process that was not killed."""
+MADE_ANEW = ("lock", "-shm", ".tmp", ".new")
+"""Suffixes of files that a process always writes before it reads them."""
+
+
+@dataclass(frozen=True)
+class FlippedBit:
+    """The bit that was flipped."""
+
+    path: Path
+    at_bytes: int
+    mask: int
+
+    def flip(self) -> None:
+        """Flip the bit; a second call restores it. Raises OSError."""
+        with self.path.open("r+b") as file:
+            file.seek(self.at_bytes)
+            (byte,) = file.read(1)
+            file.seek(self.at_bytes)
+            file.write(bytes([byte ^ self.mask]))
+
+    def heal(self) -> None:
+        """Repair a snapshot after the process started despite the damage. A skipped snapshot is never rewritten, and is
+        needed if the next one is damaged. Other files are rewritten, or the bit is unused."""
+        if self.path.name.startswith("snapshot-") and self.path.exists():
+            self.flip()
+
+    def is_named_in(self, text: str) -> bool:
+        """Whether `text` names the file, or the main file that it belongs to."""
+        return self.path.name.partition("-wal")[0] in text
+
+
+def pick_bit(work_dir: Path, rng: random.Random) -> FlippedBit | None:
+    """Pick a random bit in a file under `work_dir` that the process will read. Returns None if there is no file."""
+    files = [path for path in sorted(work_dir.rglob("*")) if _is_kept(path, work_dir)]
+    if not files:
+        return None
+    path = rng.choice(files)
+    return FlippedBit(path, rng.randrange(path.stat().st_size), 1 << rng.randrange(8))
+
+
+def _is_kept(path: Path, work_dir: Path) -> bool:
+    inside = path.relative_to(work_dir)
+    if not set(NOT_KEPT).isdisjoint(inside.parts) or path.name.endswith(MADE_ANEW):
+        return False
+    return path.is_file() and path.stat().st_size > 0
+
 
 AWAY_S = (0.2, 3.0)
 """Between kill -9 and the next start."""
@@ -99,17 +164,17 @@ class Faults:
         deadline = time.monotonic() + TRY_LIMIT_S
         while not self._do(fault, kind) and time.monotonic() < deadline:
             await asyncio.sleep(LOOK_AGAIN_S)
-            self.look_for_trouble()
+            self.check_processes()
         await asyncio.sleep(self.rng.uniform(*BETWEEN_S))
-        self.look_for_trouble()
+        self.check_processes()
 
     async def repaired(self) -> None:
         """Wait until all faults are repaired."""
         while self.repairs:
             await asyncio.wait(self.repairs)
-        self.look_for_trouble()
+        self.check_processes()
 
-    def look_for_trouble(self) -> None:
+    def check_processes(self) -> None:
         """Raise Trouble if a process has exited by itself, unless it is a framework that wrote its history."""
         dead = [p for p in self.parts if not p.away and not p.is_alive() and not has_history(p)]
         self.troubles += [f"{part.name} ended by itself:\n{part.tail()}" for part in dead]
@@ -125,7 +190,7 @@ class Faults:
         part = self._pick(kind)
         if part is None or (fault == "disk-full" and any(self._is_full(one) for one in self.parts)):
             return False
-        if fault == "clone" and any(one.name in (part.name + copies.ENDING, part.name) for one in self.copies):
+        if fault == "clone" and any(one.name in (part.name + COPY_SUFFIX, part.name) for one in self.copies):
             return False
         if part.kind == "master" and part.name == self.leads.leader():
             self.hits.append(Hit(fault, time.time()))
@@ -222,10 +287,10 @@ class Faults:
         """Start a second agent from a copy of this agent's disk, before or after the original restarts."""
         work_dir = self.disk_of.get(part.name, part.directory / part.name)
         if part.name in self.disk_of:  # the copy's disk may be filled too
-            name = part.name + copies.ENDING
+            name = part.name + COPY_SUFFIX
             self.disk_of[name] = work_dir.with_name(name)
             hosts.make_disk(self.disk_of[name])
-        copy = copies.copy_of(part, work_dir)
+        copy = copy_of(part, work_dir)
         if part.name in self.host_of:
             self.host_of[copy.name] = self.host_of[part.name]
         self.copies.append(copy)
@@ -240,7 +305,7 @@ class Faults:
     async def _rot(self, part: ManagedProcess) -> None:
         """Restart the process with one bit flipped. It must run unharmed, or exit and name the file."""
         await asyncio.sleep(self.rng.uniform(*AWAY_S))
-        rotten = rot.draw(self.disk_of.get(part.name, part.directory / part.name), self.rng)
+        rotten = pick_bit(self.disk_of.get(part.name, part.directory / part.name), self.rng)
         if rotten is not None:
             rotten.flip()
         from_bytes = part.log_bytes()

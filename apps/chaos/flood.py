@@ -20,13 +20,7 @@ from ...protocol.ids import FrameworkId, Node, OperationId
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Query
 from ...protocol.messages.scheduler import Teardown
-from ...transport.codec import (
-    FRAME_TARGET_MESSAGES,
-    MAX_FRAME_BYTES,
-    MAX_FRAME_MESSAGES,
-    Batch,
-    encode_header,
-)
+from ...transport.codec import FRAME_TARGET_MESSAGES, MAX_FRAME_BYTES, MAX_FRAME_MESSAGES, Batch, encode_header
 from ...transport.security import Keys, create_client_key, load_keys
 
 CONNECTION_S = 1.0

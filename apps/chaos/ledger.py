@@ -112,7 +112,7 @@ class Ledger(Framework):
         self.again: list[tuple[int, int]] = []
         """Jobs to be launched once more, with the number of the attempt."""
         self.next_job = 0
-        self.thirsty = False
+        self.needs_revive = False
         """Offers were declined although more tasks may come."""
 
     def on_start(self) -> None:
@@ -145,7 +145,7 @@ class Ledger(Framework):
                 free -= share
                 tasks.append(self.task(*job, offer, share))
             self.accept(offer, tasks, refuse_s=REFUSE_S)
-            self.thirsty |= not tasks
+            self.needs_revive |= not tasks
 
     def take_job(self) -> tuple[int, int] | None:
         if self.again:
@@ -180,8 +180,8 @@ class Ledger(Framework):
             if not told.says_it_ran:
                 job, attempt = parts(task_id)
                 self.again.append((job, attempt + 1))
-            if self.thirsty and not self.stopping:
-                self.thirsty = False
+            if self.needs_revive and not self.stopping:
+                self.needs_revive = False
                 self.revive()
 
     def on_timer(self, name: str) -> None:

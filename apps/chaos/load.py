@@ -22,16 +22,7 @@ from ...features.jobs.specs.jobs import batch_spec, service_spec
 from ...protocol.errors import PeerError
 from ...protocol.messages.values import Status
 from ...runtime.session import run
-from .ledger import (
-    LOOK_S,
-    RAN_DIRECTORY,
-    STOP_FILE,
-    Ledger,
-    TaskRecord,
-    decode_record,
-    encode_record,
-    told_of,
-)
+from .ledger import LOOK_S, RAN_DIRECTORY, STOP_FILE, Ledger, TaskRecord, decode_record, encode_record, told_of
 
 FLAKY_EVERY = 5
 """One instance in this many fails its first attempt."""

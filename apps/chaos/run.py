@@ -10,15 +10,20 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
+from ...protocol import environment
+from ...protocol.errors import InvalidInput, MesosActorError
+from ...protocol.task_state import TaskState, is_terminal
+from ...raft.backup import decode_backup, digest
 from ...runtime.connection import Connection
-from ...runtime.local_processes import LOOK_AGAIN_S, QUICK, ClusterProcesses, free_ports
+from ...runtime.local_processes import LOOK_AGAIN_S, QUICK, ClusterProcesses, free_ports, read_process
+from ...runtime.registry_client import describe, leader_of, read_registry
 from . import hosts
 from .drains import HostOperator
 from .faults import WEIGHTS, Fault, Faults, has_history
@@ -27,10 +32,56 @@ from .judge import judge, runs_in
 from .leads import Leads
 from .ledger import RAN_DIRECTORY, STOP_FILE
 from .load import read_histories
-from .order import disagreement, open_tasks, tasks_left
 from .processes import Kind, ManagedProcess, Trouble
 from .registers import Weights, register_errors
 from .report import Findings, Report, make_report
+
+SHOWN_TASKS = 10
+
+
+async def disagreement(cluster: Connection, master_count: int, agent_count: int) -> str:
+    """Check for one leader, identical registries and all agents present. Returns the problem, or an empty string."""
+    try:
+        async with cluster.client() as client:
+            standings = await describe(client)
+            agents = await client.query("agents")
+        texts = []
+        for one in client.masters:
+            async with cluster._replace(masters=(one,)).client() as single:
+                texts.append(await read_registry(single, stale=True))
+    except MesosActorError as error:
+        return str(error)
+    states = Counter(s.description.state if s.description is not None else s.problem for s in standings)
+    wanted = Counter(leader=1, follower=master_count - 1)
+    if +states != +wanted or leader_of(standings) is None:
+        return f"states {dict(states)}"
+    digests = {digest(decode_backup(text.data)) for text in texts}
+    if len(digests) != 1 or len({text.source for text in texts}) != master_count:
+        return f"registries {digests} of {[text.source for text in texts]}"
+    if Counter(row["state"] for row in agents) != {"active": agent_count}:
+        return f"agents {[(row['agent_id'], row['state']) for row in agents]}"
+    return ""
+
+
+async def open_tasks(cluster: Connection) -> str:
+    """Describe the leading master's non-terminal tasks, for a failure report."""
+    try:
+        async with cluster.client() as client:
+            rows = [row for row in await client.query("tasks") if not is_terminal(TaskState(row["state"]))]
+            return "\n".join(json.dumps(row) for row in rows[:SHOWN_TASKS]) or "the master knows of no open task"
+    except MesosActorError as error:
+        return str(error)
+
+
+def tasks_left(pids: Iterable[int]) -> list[str]:
+    """Return the running task processes among `pids`."""
+    name = f"{environment.TASK_ID}=".encode()
+    found = []
+    for pid in pids:
+        variables = read_process(pid, "environ").split(b"\0")
+        found += [f"process {pid} of task {v.removeprefix(name).decode()}" for v in variables if v.startswith(name)]
+    return found
+
 
 FLOODER = "flood-1"
 FRAMEWORKS = ("ledger-0", "ledger-1", "batch-0", "service-0")
@@ -135,11 +186,11 @@ class Chaos:
             if kind == "framework":
                 made.append(self._framework(name))
             elif kind == "master":
-                made.append(self._served(kind, name, "--as", "master", "--port", places[number - 1].rpartition(":")[2]))
+                made.append(self._daemon(kind, name, "--as", "master", "--port", places[number - 1].rpartition(":")[2]))
             else:
                 # The test is about data loss, not resource limits, and process isolation works on every host.
                 more = ("--isolation", "process", "--resources", RESOURCES, "--hostname", f"host-{number}")
-                made.append(self._served(kind, name, "--as", "agent", *more))
+                made.append(self._daemon(kind, name, "--as", "agent", *more))
         return made
 
     def _part(self, kind: Kind, name: str, command: Sequence[str], environment: dict[str, str]) -> ManagedProcess:
@@ -157,7 +208,7 @@ class Chaos:
         command = [sys.executable, "-m", "mesos_actor.apps.chaos.flood", self.addresses, str(keys)]
         return self._part("framework", FLOODER, command, self.environment)
 
-    def _served(self, kind: Kind, name: str, *more: str) -> ManagedProcess:
+    def _daemon(self, kind: Kind, name: str, *more: str) -> ManagedProcess:
         work_dir = self.directory / name
         if self.options.disk_full:
             work_dir = self.disk_of[name] = self.directory / "disks" / name
@@ -172,8 +223,8 @@ class Chaos:
         try:
             await self._bring_up()
             async with self.weights:
-                await self._disturb()
-                await self._put_in_order()
+                await self._inject_faults()
+                await self._await_recovery()
         except Trouble as trouble:
             self.findings.troubles.append(str(trouble))
         self._judge()
@@ -195,12 +246,12 @@ class Chaos:
     async def _until(self, condition: Callable[[], bool], what: str) -> None:
         deadline = time.monotonic() + ORDER_LIMIT_S
         while not condition():
-            self.faults.look_for_trouble()
+            self.faults.check_processes()
             if time.monotonic() > deadline:
                 raise Trouble(f"not within {ORDER_LIMIT_S:g} s: {what}")
             await asyncio.sleep(LOOK_AGAIN_S)
 
-    async def _disturb(self) -> None:
+    async def _inject_faults(self) -> None:
         options = self.options
         flooder = self._flooder() if options.flood else None
         if flooder is not None:
@@ -213,7 +264,7 @@ class Chaos:
                 await self.faults.one()
             else:
                 await asyncio.sleep(LOOK_AGAIN_S)
-                self.faults.look_for_trouble()
+                self.faults.check_processes()
             if flooder is not None and not flooder.is_alive():
                 raise Trouble(f"the flood has ended by itself:\n{flooder.tail()}")
             if time.monotonic() - told_s > TOLD_EVERY_S:
@@ -229,7 +280,7 @@ class Chaos:
 
     # -- afterwards ---------------------------------------------------------------------------------------------------
 
-    async def _put_in_order(self) -> None:
+    async def _await_recovery(self) -> None:
         """After faults end, wait for the frameworks to finish, the writers to stop and the masters to agree."""
         began_s = time.monotonic()
         (self.directory / STOP_FILE).touch()
@@ -241,8 +292,8 @@ class Chaos:
         for client in self.weights.clients:
             if not await self.weights.read_once(client):
                 self.findings.troubles.append("the registry cannot be read at the end")
-        await self._in_time("the masters do not agree", self._disagreement)
-        await self._in_time("", self._left)
+        await self._await_none("the masters do not agree", self._disagreement)
+        await self._await_none("", self._left)
         self.findings.order_s = time.monotonic() - began_s
 
     def _frameworks_ended(self) -> bool:
@@ -258,7 +309,7 @@ class Chaos:
         self.findings.left = tasks_left(self.processes.living())
         return "; ".join(self.findings.left)
 
-    async def _in_time(self, what: str, problem: Callable[[], Awaitable[str]]) -> None:
+    async def _await_none(self, what: str, problem: Callable[[], Awaitable[str]]) -> None:
         deadline = time.monotonic() + ORDER_LIMIT_S
         while text := await problem():
             if time.monotonic() > deadline:

@@ -6,12 +6,10 @@ from typing import Annotated
 
 import typer
 
-from ...runtime.connection import Connection
+from ...protocol.errors import InvalidInput, NotFound
+from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .options import (
-    CLUSTER,
-    AsJson,
-)
+from .options import CLUSTER, AsJson
 from .output import Column, Row, note, print_rows
 
 Namespace = Annotated[str, typer.Option(help="Only this namespace: its name, or the id of its framework.")]
@@ -36,11 +34,7 @@ def register(app: typer.Typer) -> None:
 
 
 @listing
-def list_actors(
-    namespace: Namespace = "",
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def list_actors(namespace: Namespace = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List running and recently ended actors. REASON says why one waits, or why it ended last."""
 
     rows = _actors(cluster, namespace)
@@ -54,8 +48,6 @@ def stop(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
-    from ...protocol.errors import InvalidInput, NotFound
-    from ...runtime.client import new_id
     from .submission import jobs
 
     found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]

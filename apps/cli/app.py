@@ -24,7 +24,7 @@ COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE"}
 """The variables that options.py reads."""
 MODULES: dict[str, tuple[str, ...]] = {
-    "serve": ("start", "init"),
+    "operators.serve": ("start", "init"),
     "work": ("run", "submit", "wait", "kill", "teardown", "logs"),
     "files": ("files",),
     "exec_command": ("exec", "attach", "signal"),
@@ -32,19 +32,19 @@ MODULES: dict[str, tuple[str, ...]] = {
     "page": ("page",),
     "events": ("events",),
     "history": ("history", "trace"),
-    "hosts": ("cordon", "drain", "uncordon", "maintenance"),
-    "access": ("access", "audit"),
-    "volumes": ("reserve", "unreserve", "reservations", "volume"),
-    "keys": ("keys",),
-    "secret": ("secret",),
+    "operators.hosts": ("cordon", "drain", "uncordon", "maintenance"),
+    "operators.access": ("access", "audit"),
+    "operators.volumes": ("reserve", "unreserve", "reservations", "volume"),
+    "operators.keys": ("keys",),
+    "operators.secret": ("secret",),
     "discovery": ("endpoints", "dns"),
-    "masters": ("masters",),
-    "reload": ("reload",),
-    "registry": ("registry",),
+    "operators.masters": ("masters",),
+    "operators.reload": ("reload",),
+    "operators.registry": ("registry",),
     "simulate": ("sim", "replay"),
     "cron": ("cron",),
     "actors": ("actors",),
-    "quota": ("quota",),
+    "operators.quota": ("quota",),
     "operate": (),  # the default: a command that is not listed is looked for here
     "chaos": ("chaos",),
 }

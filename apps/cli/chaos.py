@@ -103,14 +103,8 @@ def chaos(
     from ..chaos.run import Options
     from ..chaos.run import chaos as run
 
-    if kill is None:
-        killed = (
-            frozenset()
-            if pause or cut or disk_full or bit_rot or flood or clone or drain
-            else frozenset(KINDS.values())
-        )
-    else:
-        killed = _kinds(kill)
+    has_other_fault = pause or cut or disk_full or bit_rot or flood or clone or drain
+    killed = _kinds(kill) if kill is not None else frozenset(() if has_other_fault else KINDS.values())
     options = Options(
         _duration_s(duration), kills or 0, killed, pause, cut, disk_full, bit_rot, flood, clone, masters, agents
     )

@@ -7,13 +7,10 @@ from typing import Annotated
 
 import typer
 
-from ...runtime.connection import Connection
+from ...protocol.ids import FrameworkId
+from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .options import (
-    CLUSTER,
-    SLOWEST_CLUSTER,
-    AsJson,
-)
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson
 from .output import Column, Row, fail, note, print_rows
 
 Name = Annotated[str, typer.Argument(help="The cron job's name.")]
@@ -69,10 +66,7 @@ def apply(
 
 
 @listing
-def list_jobs(
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def list_jobs(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the cron jobs, each with its next time and the outcome of its last run."""
     from .submission import jobs
 
@@ -84,11 +78,7 @@ def list_jobs(
 
 
 @listing
-def history(
-    name: Name,
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the runs of a cron job, including skipped and missed ones. BATCH is an id for wait, tasks and logs."""
     job = _instruct(name, "show", cluster)
     print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or 'suspended'}")
@@ -115,9 +105,7 @@ def resume(name: Name, cluster: Connection = CLUSTER) -> None:
 
 def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     """Remove a cron job and its history. Active runs continue; end them with `teardown`."""
-    from ...protocol.ids import FrameworkId
     from ...protocol.messages.scheduler import Teardown
-    from ...runtime.client import new_id
 
     cluster.order(Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
     print(f"{name}: removed")

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from ...runtime.connection import Connection
-from .options import (
-    CLUSTER,
-    AsJson,
-    whole,
-)
+from .options import CLUSTER, AsJson, whole
 from .output import Column, Row, note, print_rows
 
 if TYPE_CHECKING:
@@ -82,7 +79,6 @@ def dns(
     SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports.
     """
     import asyncio
-    from functools import partial
 
     from ...features.dns.shell.cache import EndpointCache
     from ...features.dns.shell.server import serving

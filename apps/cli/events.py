@@ -18,10 +18,7 @@ from ...protocol.errors import ConfigError, InvalidInput, Unavailable
 from ...runtime.connection import Connection
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
-from .options import (
-    CLUSTER,
-    choice,
-)
+from .options import CLUSTER, choice
 from .output import Row, note, printable
 
 POLL_S = 0.3

@@ -35,11 +35,7 @@ def exec_command(
     """Run a command in a running task's container, as the task's user, and exit with the command's status."""
     from .exec_client import run_session
 
-    raise typer.Exit(
-        cluster.call(
-            lambda client: run_session(client, task, framework, command, interactive, tty, raw),
-        )
-    )
+    raise typer.Exit(cluster.call(lambda client: run_session(client, task, framework, command, interactive, tty, raw)))
 
 
 def attach_command(

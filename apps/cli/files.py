@@ -10,11 +10,7 @@ import typer
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .exec_command import OfFramework, Raw, TaskName
-from .options import (
-    CLUSTER,
-    AsJson,
-    whole,
-)
+from .options import CLUSTER, AsJson, whole
 from .output import Column, age, print_rows, size
 
 COLUMNS = (

@@ -6,20 +6,11 @@ import contextlib
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
 
-from ...protocol.errors import InvalidInput
-from ...runtime.client import Client, Row
+from ...runtime.client import Client
 from ..terminal.escaping import Escaper
 
 Filter = Callable[[int, bytes], bytes]
 """Returns the bytes to write to a descriptor for a piece of output."""
-
-
-async def enforced_table(client: Client) -> Row | None:
-    """The row of the query `access`; None unless the table is enforced. Raises Unavailable."""
-    try:
-        return next((row for row in await client.query("access") if row["enforced"]), None)
-    except InvalidInput:  # masters of release 0.1.0 do not know the query
-        return None
 
 
 @contextlib.asynccontextmanager
@@ -40,7 +31,8 @@ async def output_filter(
 
 
 async def _is_foreign(client: Client, framework_id: str) -> bool:
-    if (table := await enforced_table(client)) is None:
+    (table,) = await client.query("access")
+    if not table["enforced"]:
         return False
     owners = [row["principal"] for row in await client.query("frameworks", {"framework_id": framework_id})]
     return owners != [table.get("asker")]

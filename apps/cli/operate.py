@@ -10,16 +10,12 @@ import msgspec
 import typer
 
 from ...protocol.errors import InvalidInput, Unavailable
-from ...runtime.connection import Connection
+from ...protocol.ids import AgentId, Role, role_error
+from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
-from .options import (
-    CLUSTER,
-    SLOWEST_CLUSTER,
-    AsJson,
-    whole,
-)
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, whole
 from .output import Column, Row, fail, note, print_rows
 
 
@@ -84,7 +80,7 @@ def apply(
     # Any framework can take a service's name and labels. One of another role must not be sent the spec.
     running = [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
     if len(running) > 1:
-        fail(_ambiguous(spec.name, running))
+        fail(jobs.ambiguity("services", spec.name, running))
     framework_id = ""
     if running:
         try:
@@ -103,10 +99,7 @@ def apply(
 
 
 @listing
-def list_services(
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look at
     mesos-actor tasks, and at their logs."""
     from .submission.jobs import describe
@@ -128,7 +121,10 @@ def list_services(
 
 def _notes(row: Row) -> list[str]:
     reasons = filter(None, (copy.get("given_up") for copy in row["copies"]))
-    return [*(f"{row['name']}: {one}, and apply the service anew" for one in reasons), *filter(None, [held_up(row)])]
+    return [
+        *(f"{row['name']}: {one}, and apply the service anew" for one in reasons),
+        *filter(None, [why_blocked(row)]),
+    ]
 
 
 def _is_readable(row: Row) -> bool:
@@ -136,8 +132,7 @@ def _is_readable(row: Row) -> bool:
     try:
         _notes(row)
         for column in SERVICES:
-            if callable(column.text):
-                column.text(row)
+            column.cell(row)
     except (ArithmeticError, AttributeError, LookupError, TypeError):
         return False
     return "name" in row
@@ -157,7 +152,7 @@ def _update(row: Row) -> str:
     return f"{'stopped ' if update['stopped'] else ''}{row['instances'] - update['behind']}/{row['instances']}"
 
 
-def held_up(row: Row) -> str:
+def why_blocked(row: Row) -> str:
     """Explain why a service has not reached its desired state and what to do, or return an empty string."""
     if away := row.get("away"):
         return str(away)
@@ -257,7 +252,7 @@ def _wait_until_updated(cluster: Connection, name: str) -> None:
             current = max(0, min(update["healthy"], row["instances"] - update["behind"]))
             shown.text = f"{name}: {current} of {row['instances']} copies are healthy on version {row['version']}"
             shown.fraction = current / max(1, row["instances"])
-            problem = held_up(row)
+            problem = why_blocked(row)
             if update["stopped"]:
                 fail(problem)
             most = row["spec"]["update"]["max_failures"]
@@ -276,10 +271,7 @@ def _wait_until_updated(cluster: Connection, name: str) -> None:
             time.sleep(LOOK_AGAIN_S)
 
 
-def remove(
-    name: Annotated[str, typer.Argument(help="The service's name.")],
-    cluster: Connection = CLUSTER,
-) -> None:
+def remove(name: Annotated[str, typer.Argument(help="The service's name.")], cluster: Connection = CLUSTER) -> None:
     """End a service and all its copies. Their volumes stay until `volume destroy`."""
     framework = _the_service(cluster, name)
     _instruct(cluster, framework, {"do": "remove"})
@@ -295,18 +287,14 @@ def _services(cluster: Connection, name: str) -> list[Row]:
 
 
 def _the_service(cluster: Connection, name: str) -> Row:
+    from .submission.jobs import ambiguity
+
     found = _services(cluster, name)
     if not found:
         fail(f"there is no service {name!r}; see: mesos-actor service list")
     if len(found) > 1:
-        fail(_ambiguous(name, found))
+        fail(ambiguity("services", name, found))
     return found[0]
-
-
-def _ambiguous(name: str, found: list[Row]) -> str:
-    from .submission.jobs import ambiguity
-
-    return ambiguity("services", name, found)
 
 
 def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> dict[str, Any]:
@@ -327,10 +315,8 @@ def weight(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Set how much a role counts when roles compete."""
-    from ...protocol.ids import Role, role_error
     from ...protocol.messages.clients import SetRoleWeight
     from ...protocol.resources.bundle import Resources
-    from ...runtime.client import new_id
 
     if problem := role_error(role):
         raise typer.BadParameter(problem)
@@ -344,22 +330,15 @@ def weight(
     print(f"{role}: weight {value}")
 
 
-def gone(
-    agent: Annotated[str, typer.Argument(help="The agent's id.")],
-    cluster: Connection = CLUSTER,
-) -> None:
+def gone(agent: Annotated[str, typer.Argument(help="The agent's id.")], cluster: Connection = CLUSTER) -> None:
     """Declare that an agent never comes back: its tasks are gone and its id is banned."""
-    from ...protocol.ids import AgentId
     from ...protocol.messages.clients import MarkAgentGone
-    from ...runtime.client import new_id
 
     cluster.order(MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
     print(f"{agent} is gone")
 
 
-def completion(
-    shell: Annotated[str, typer.Argument(help="bash, zsh or fish.")] = "bash",
-) -> None:
+def completion(shell: Annotated[str, typer.Argument(help="bash, zsh or fish.")] = "bash") -> None:
     """Print the script for completion in your shell. It completes commands, options, and the names of tasks, hosts,
     services and frameworks.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import NoReturn
 
 from ...runtime.standard_streams import complain
@@ -12,11 +12,10 @@ from ..terminal.cells import age as age
 from ..terminal.cells import printable as printable
 from ..terminal.cells import size as size
 from ..terminal.style import Style
+from ..terminal.table import VIEW, sorted_rows
 from ..terminal.table import Column as Column
 from ..terminal.table import Row as Row
-from ..terminal.table import sorted_rows
 from ..terminal.table import table_lines as table_lines
-from ..terminal.view import VIEW
 
 
 def print_rows(rows: Sequence[Row], columns: Sequence[Column], as_json: bool, empty: str) -> None:
@@ -63,7 +62,3 @@ def note(text: str) -> None:
     """Print a line for the user on standard error, apart from machine-readable output. It stays one line without
     control characters, whatever a peer has put into `text`."""
     complain(text and printable(" ".join(text.splitlines())))
-
-
-def joined(words: Iterable[str]) -> str:
-    return ", ".join(words) or "none"

@@ -2,27 +2,19 @@
 
 from __future__ import annotations
 
-import contextlib
 import sys
 from collections.abc import Sequence
 from typing import Annotated
 
 import typer
 
-from ...protocol.errors import InvalidInput
 from ...protocol.task_state import TaskState, is_terminal
 from ...runtime.connection import Connection
 from ..terminal.listing import Sort, listing, watchable
 from ..terminal.style import Style
-from ..terminal.table import sort_keys
-from ..terminal.view import View
+from ..terminal.table import View, sort_keys
 from .events import agents_named, framework_id_of
-from .options import (
-    CLUSTER,
-    AsJson,
-    choice,
-    seconds,
-)
+from .options import CLUSTER, AsJson, choice, seconds
 from .output import Row, fail, print_rows
 from .views.status_view import print_status
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
@@ -52,10 +44,7 @@ def _empty(match: dict[str, str], what: str, otherwise: str) -> str:
 
 
 @watchable
-def status(
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used."""
     print_status(cluster, as_json)
 
@@ -156,10 +145,7 @@ def _check_known(cluster: Connection, match: dict[str, str]) -> None:
 
 
 @listing
-def roles(
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def roles(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The roles: their weights and shares of the cluster."""
     print_rows(cluster.query("roles"), ROLES, as_json, "no roles in use")
 
@@ -196,8 +182,7 @@ def why(
 
     problems: Sequence[Row] = ()
     if field := {"framework": "framework_id", "host": "agent_id"}.get(rows[0]["kind"]):
-        with contextlib.suppress(InvalidInput):  # a master of an earlier release has no such query
-            problems = cluster.query("problems", {field: rows[0][field]})
+        problems = cluster.query("problems", {field: rows[0][field]})
     known = cluster.query("frameworks") if field == "agent_id" else rows[:1]
     names = {row["framework_id"]: row["name"] for row in known if field}
     print_answer(rows, problems, names, in_full)

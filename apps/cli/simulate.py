@@ -118,6 +118,8 @@ def replay(
     \b
     Example: mesos-actor replay .sim-failures/3f2a9c01.json --svg failure.svg
     """
+    from msgspec.structs import replace
+
     from ...simulation.runs.failure_report import first_difference
     from ...simulation.runs.replay import read_replay
 
@@ -131,26 +133,26 @@ def replay(
             raise ConfigError(
                 f"{file}: is of the test {found.test}, which pytest plays: --diff, --until and --pdb are not for it"
             )
-        raise typer.Exit(_play_test(found.test, file.absolute(), trace, mermaid, svg))
+        raise typer.Exit(_replay_test(found.test, file.absolute(), trace, mermaid, svg))
     run = _play(found.trial, until, pdb)
     lines = run.sim.world.trace() if run.sim is not None else []
     if trace:
         print("\n".join(lines))
     if diff:
-        calm = _play(_without_faults(found.trial), until, False)
+        calm = _play(replace(found.trial, faults=()), until, False)
         difference = first_difference(calm.sim.world.trace() if calm.sim is not None else [], lines)
         print(difference or "it is the same run as without faults")
     _show(run, found.trial, file, mermaid, svg, quiet=trace or bool(diff))
     if run.broken is not None:
         raise typer.Exit(1 if run.broken.what == found.broken.what else 3)
     if until is None:
-        note(f"it ends well; {found.broken.what} was broken when it was written" + _planted(found.bug))
+        planted = f", with the planted bug {found.bug}" if found.bug else ""
+        note(f"it ends well; {found.broken.what} was broken when it was written{planted}")
 
 
-def _play_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | None) -> int:
+def _replay_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | None) -> int:
     """Replay a test's failure with pytest, where it was found. Returns pytest's exit status."""
     import subprocess
-    import sys
 
     from ...simulation.runs.replay import DIRECTORY
 
@@ -159,16 +161,6 @@ def _play_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | No
     command += [] if svg is None else ["--sim-svg", str(svg.absolute())]
     root = file.parent.parent if file.parent.name == DIRECTORY else Path.cwd()
     return subprocess.run(command, cwd=root, check=False).returncode
-
-
-def _planted(bug: str) -> str:
-    return f", with the planted bug {bug}" if bug else ""
-
-
-def _without_faults(trial: Trial) -> Trial:
-    import msgspec
-
-    return msgspec.structs.replace(trial, faults=())
 
 
 def _play(trial: Trial, until_s: float | None, pdb: bool) -> TrialRun:

@@ -11,31 +11,29 @@ from typing import Annotated
 import typer
 
 from ...protocol.errors import InvalidInput
-from ...runtime.connection import Connection
+from ...protocol.ids import FrameworkId, TaskId
+from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ...runtime.standard_streams import say
 from .events import framework_id_of
 from .exec_command import Raw
 from .exit_status import Exit
-from .options import (
-    CLUSTER,
-    SLOWEST_CLUSTER,
-    seconds,
-    whole,
-)
+from .options import CLUSTER, SLOWEST_CLUSTER, seconds, whole
 from .output import fail, note
-from .submission.items import ITEMS, command_lines, is_spec
 from .submission.one_command import (
     AFTER_DASHES,
     FROM_INPUT,
+    ITEMS,
+    DashAwareCommand,
     Given,
-    KnowsDashes,
     changed_fields,
+    command_lines,
+    is_spec,
     refuse_task_options,
-    told_of_one,
     with_task_options,
+    without_spec_location,
 )
-from .views.tables import progress_of
+from .views.tables import REPORT_AWAY_S, away_s, away_text, progress_of
 
 FETCH_S = 10.0
 """How often `wait` fetches the output files of a batch that still runs."""
@@ -44,7 +42,7 @@ FETCH_S = 10.0
 def register(app: typer.Typer) -> None:
     """Add this module's commands."""
     app.command(context_settings={"ignore_unknown_options": False, "allow_interspersed_args": False})(run)
-    app.command(cls=KnowsDashes)(submit)
+    app.command(cls=DashAwareCommand)(submit)
     for command in (wait, kill, teardown, logs):
         app.command()(command)
 
@@ -86,7 +84,7 @@ def run(
     try:
         spec = batch_spec(with_local_files({**batch, "failover_timeout": 0}))
     except InvalidInput as error:
-        raise told_of_one(error, batch, "run") from None
+        raise without_spec_location(error, batch, "run") from None
     raise SystemExit(run_attended(spec, cluster))
 
 
@@ -173,7 +171,7 @@ def submit(
         spec = batch_spec(data)
         spec.check_names()
     except InvalidInput as error:
-        raise (told_of_one(error, data, "submit") if by_options else error) from None
+        raise (without_spec_location(error, data, "submit") if by_options else error) from None
     for other, _ in spec.others():
         if not cluster.query("frameworks", {"framework_id": other}):
             raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
@@ -199,7 +197,6 @@ def wait(
     It fetches the files of --stdout and --stderr that tasks could not write themselves, and exits with 74 if some are
     lost. If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
     """
-    from .submission.away import PATIENCE_S, away_s, away_text
     from .submission.jobs import OUTPUT_LABEL
 
     deadline = time.monotonic() + for_s if for_s else None
@@ -231,7 +228,7 @@ def wait(
                     outcome = rows[0].get("outcome") or "ended without saying how"
                     failed = failed or outcome != "finished"
                     say(f"{framework_id} {outcome}")
-                elif away_s(rows[0]) < PATIENCE_S:
+                elif away_s(rows[0]) < REPORT_AWAY_S:
                     missed.discard(framework_id)
                 elif framework_id not in missed:
                     missed.add(framework_id)
@@ -270,9 +267,7 @@ def kill(
             raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
         _cancel(task, framework, cluster)
         return
-    from ...protocol.ids import FrameworkId, TaskId
     from ...protocol.messages.clients import KillByOperator
-    from ...runtime.client import new_id
 
     message = KillByOperator(
         operation_id=new_id(),
@@ -305,9 +300,7 @@ def teardown(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End a framework: its tasks are killed and it may not come back."""
-    from ...protocol.ids import FrameworkId
     from ...protocol.messages.scheduler import Teardown
-    from ...runtime.client import new_id
 
     framework = framework_id_of(cluster, framework)
     message = Teardown(framework_id=FrameworkId(framework), operation_id=new_id(), outcome="failed: torn down")

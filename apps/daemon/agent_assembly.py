@@ -39,7 +39,7 @@ from ...runtime.loop import Runtime
 from ...runtime.work_directory import location_of
 from ...transport.security import Keys, user_key_dir
 from ...transport.zmq import ZmqTransport
-from .executor_keys import ExecutorKeys, KeptKeys
+from .executor_keys import ExecutorKeys, KeyTrackingContainerizer
 from .start_config import StartConfig
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class AgentAssembly:
             from .agent_http import AgentHttp
 
             self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
-        runtime.add_port("containerizer", KeptKeys(containers, self._executor_keys))
+        runtime.add_port("containerizer", KeyTrackingContainerizer(containers, self._executor_keys))
         runtime.add_port(
             "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self.downloads.shrink(0))
         )

@@ -27,31 +27,14 @@ from ...protocol.resources import text as resource_text
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.validation.container import VOLUME_NAME
 from ...runtime import config_values
-from ...runtime.config_values import (
-    DEFAULT_MASTER_PORT,
-    master_addresses,
-    nearest,
-    parse_masters,
-    refused,
-)
+from ...runtime.config_values import nearest, refused
 from ...runtime.logs import Level
-from .role import ProcessRole, own_hosts, own_master, part_of
-from .start_config import ENVIRONMENT_PREFIX, RoleAs, StartConfig, resources_text
-
-__all__ = [
-    "DEFAULT_MASTER_PORT",
-    "ENVIRONMENT_PREFIX",
-    "ProcessRole",
-    "RoleAs",
-    "StartConfig",
-    "default_work_dir",
-    "load_config",
-    "master_addresses",
-    "own_hosts",
-    "own_master",
-    "parse_masters",
-    "part_of",
-]
+from .start_config import (
+    ENVIRONMENT_PREFIX,
+    RoleAs,
+    StartConfig,
+    resources_text,
+)
 
 CONFIG_VARIABLE = "MESOS_ACTOR_CONFIG"
 MAX_FILE_BYTES = 1 << 20
@@ -84,7 +67,7 @@ def load_config(
     overridden = {name: one.value for name, one in in_file.items() if one.value != found[name].value}
     if "resources" in overridden:
         overridden["resources"] = resources_text(*overridden["resources"])
-    return msgspec.structs.replace(_built(found, environ), overridden=overridden)
+    return msgspec.structs.replace(_build(found, environ), overridden=overridden)
 
 
 def default_work_dir(environ: Mapping[str, str], *, is_root: bool) -> Path:
@@ -365,7 +348,7 @@ def _from_options(given: Mapping[str, object]) -> dict[str, _Given]:
 # -- all together
 
 
-def _built(found: dict[str, _Given], environ: Mapping[str, str]) -> StartConfig:
+def _build(found: dict[str, _Given], environ: Mapping[str, str]) -> StartConfig:
     fields = {name: given.value for name, given in found.items() if "." not in name}
     tables: dict[str, dict[str, int]] = {
         table: {field: found[f"{table}.{field}"].value for field in names if f"{table}.{field}" in found}

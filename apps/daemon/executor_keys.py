@@ -51,8 +51,8 @@ class ExecutorKeys:
         """Admit a new executor, and return its keys; None without security. Raises SecurityError."""
         return self.transport().authorize_executor(container_id, self._read_seed())
 
-    def authorize_again(self, container_id: ContainerId) -> None:
-        """Admit a recovered executor, which release 0.1 may have started without a seed."""
+    def authorize_recovered(self, container_id: ContainerId) -> None:
+        """Admit a recovered executor, whose keys have no seed if its file was unusable at the launch."""
         self.authorize(container_id)
         self.transport().authorize_executor(container_id)
 
@@ -62,7 +62,7 @@ class ExecutorKeys:
         return [] if own is None else [executor_keys(own, container_id, seed) for seed in (self._read_seed(), b"")]
 
 
-class KeptKeys:
+class KeyTrackingContainerizer:
     """Wraps a containerizer: authorizes the keys of recovered executors, revokes those of forgotten containers, and
     writes the agent's public key into executors' sandboxes when it changes."""
 
@@ -100,7 +100,7 @@ class KeptKeys:
 
     def _recover(self, message: RecoverContainers) -> None:
         for container_id in (executors := set(message.executors)):
-            self._keys.authorize_again(container_id)
+            self._keys.authorize_recovered(container_id)
         self._executors |= {
             one.container_id: one.framework_id for one in message.sandboxes if one.container_id in executors
         }
@@ -118,10 +118,10 @@ class KeptKeys:
         public = zmq.curve_public(self._listener_secret)
         threads = self._threads = self._threads or Threads(asyncio.get_running_loop(), 1, "keys", lambda: False)
         for container_id, framework_id in self._executors.items():  # an executor can hold its sandbox's lock
-            tell = partial(self._tell, framework_id, container_id, public)
-            threads.run(tell, partial(self._on_told, container_id), framework_id)
+            write = partial(self._write_for, framework_id, container_id, public)
+            threads.run(write, partial(self._on_written, container_id), framework_id)
 
-    def _tell(self, framework_id: FrameworkId, container_id: ContainerId, public: bytes) -> str:
+    def _write_for(self, framework_id: FrameworkId, container_id: ContainerId, public: bytes) -> str:
         """Write the key for one executor, and return the error, if any."""
         try:
             _write_key(sandbox_of(self._keys.work_dir, framework_id, container_id), public)
@@ -131,7 +131,7 @@ class KeptKeys:
             return str(error)
         return ""
 
-    def _on_told(self, container_id: ContainerId, error: str) -> None:
+    def _on_written(self, container_id: ContainerId, error: str) -> None:
         if error:
             self._outlet.log("executor_not_told_new_key", level="error", container=container_id, text=error)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,8 +17,30 @@ from ...transport.security import Keys, user_key_dir
 from ...transport.settings import MASTER_TRANSPORT
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
-from .config import ProcessRole, StartConfig, own_hosts, own_master
-from .own_address import bracketed, own_address
+from .start_config import ProcessRole, StartConfig, own_hosts, own_master
+
+
+def bracketed(host: str) -> str:
+    """Return `host` as it is written before a port: an IPv6 address in brackets."""
+    return f"[{host}]" if ":" in host and not host.startswith("[") else host
+
+
+def own_address(masters: tuple[str, ...]) -> str:
+    """Return the local address on the route to the first routable master. Sends no packets."""
+    for one in masters:
+        host, port = host_and_port("masters", one)
+        try:
+            family, kind, protocol, _, place = socket.getaddrinfo(host, port or 1, type=socket.SOCK_DGRAM)[0]
+            with socket.socket(family, kind, protocol) as probe:
+                probe.connect(place)
+                return bracketed(str(probe.getsockname()[0]))
+        except OSError:
+            continue
+    raise ConfigError(
+        f"advertise: no route to any of {', '.join(masters) or 'no masters'} tells under which address others reach "
+        "this host; give it with --advertise"
+    )
+
 
 if TYPE_CHECKING:
     from ...features.gateway.shell.port_sharing.shared_port import SharedPort

@@ -8,8 +8,7 @@ from pathlib import Path
 
 from ...runtime.logs import Log
 from ...transport.security import Keys, user_key_dir
-from .role import ProcessRole
-from .start_config import StartConfig
+from .start_config import ProcessRole, StartConfig
 
 
 @contextlib.asynccontextmanager

@@ -12,6 +12,7 @@ import gc
 import json
 import os
 import signal
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -44,11 +45,25 @@ from ...transport.codec import build_frame_decoder
 from ...transport.security import Keys, choose_keys
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
-from .config import ProcessRole, StartConfig, own_hosts, own_master, part_of
 from .listener import Listener
 from .master_gateway import check_certificate, master_gateway
 from .reload import SettingsPort
-from .systemd import notify_ready, take_notify_socket
+from .start_config import ProcessRole, StartConfig, own_hosts, own_master, role_of
+
+NOTIFY_TIMEOUT_S = 5.0
+
+
+def take_notify_socket() -> str:
+    """Return systemd's socket, empty without one, and hide it from child processes."""
+    return os.environ.pop("NOTIFY_SOCKET", "")
+
+
+def notify_ready(path: str) -> None:
+    """Tell systemd that we are ready, as in sd_notify(3). A leading `@` names an abstract socket. Raises OSError."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.settimeout(NOTIFY_TIMEOUT_S)
+        systemd.sendto(b"READY=1", "\0" + path[1:] if path.startswith("@") else path)
+
 
 if TYPE_CHECKING:
     from ...features.history.shell.port import HistoryPort
@@ -72,7 +87,7 @@ class Daemon:
         self.config = config
         self.ready_file = ready_file
         self.log = Log(json=config.log_json, level=config.log_level)
-        self.part: ProcessRole = part_of(config, () if config.role_as == "agent" else own_hosts(config.masters))
+        self.part: ProcessRole = role_of(config, () if config.role_as == "agent" else own_hosts(config.masters))
         self.keys = self._keys()
         self.agent: AgentAssembly | None = None
         self.reserve = Reserve(self._directory() / "reserve")
@@ -81,7 +96,7 @@ class Daemon:
         self.disk: DiskSpacePort | None = None
         self.registry: RegistryPort | None = None
         self.history: HistoryPort | None = None
-        self.stop_wished = False
+        self.stop_requested = False
         self._notify_socket = take_notify_socket()
         self._sealing_keys: tuple[bytes, ...] = ()
         self._had_terminal = os.isatty(2)
@@ -277,9 +292,9 @@ class Daemon:
             self.log.close()
             if self.ready_file is not None:
                 self.ready_file.unlink(missing_ok=True)
-        return 0 if self.stop_wished else 1
+        return 0 if self.stop_requested else 1
 
-    async def _opened(self) -> Runtime:
+    async def _start_runtime(self) -> Runtime:
         """Build and start the runtime. If the disk is full, release the reserve, then wait for space: exiting would
         only cause a restart loop."""
         told = False
@@ -310,7 +325,7 @@ class Daemon:
 
     async def _main(self) -> None:
         try:
-            runtime = await self._opened()
+            runtime = await self._start_runtime()
             node = self._transport().node
             async with master_gateway(self.config, self.part, node, self._directory(), self.keys, self.log):
                 await self._serve(runtime)
@@ -322,7 +337,7 @@ class Daemon:
             (signal.SIGTERM, signal.SIGINT, signal.SIGHUP), lambda number: self._on_signal(runtime, number)
         ):
             try:
-                self._tell_ready()
+                self._announce_ready()
                 build_frame_decoder()
                 # Imported objects are never freed and reference counting frees messages, so collect rarely.
                 gc.freeze()
@@ -336,10 +351,10 @@ class Daemon:
         if number == signal.SIGHUP and (os.isatty(2) or not self._had_terminal):
             self.settings.reload("SIGHUP")
             return
-        self.stop_wished = True
+        self.stop_requested = True
         runtime.request_stop()
 
-    def _tell_ready(self) -> None:
+    def _announce_ready(self) -> None:
         """Announce that connections are accepted: print a line and write the ready file."""
         where = self._transport().node.removeprefix("tcp://")
         ready = {"address": where, "as": self.part.role, "pid": os.getpid(), "version": __version__}

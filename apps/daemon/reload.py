@@ -19,7 +19,7 @@ from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ...runtime.config_values import without_password
-from .config import StartConfig
+from .start_config import StartConfig
 
 ACCEPTS: Mapping[type[Message], Sender] = {ReloadSettings: Sender.KEY_HOLDER}
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from .view import VIEW, View
+from .table import VIEW, View
 
 _OUTPUT = typer.Option(
     "--output",

@@ -70,6 +70,7 @@ def text_width(text: str) -> int:
     """Return the terminal columns that a text takes: two for most Chinese characters, none for an accent."""
     if text.isascii():
         return len(text)
-    from rich.cells import cell_len
+    import unicodedata
 
-    return cell_len(text)
+    spacing = (one for one in text if unicodedata.category(one) not in ("Mn", "Me", "Cf"))
+    return sum(2 if unicodedata.east_asian_width(one) in ("W", "F") else 1 for one in spacing)

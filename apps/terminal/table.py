@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, NamedTuple
 
 from ...protocol.errors import InvalidInput
 from .cells import Quantity, printable
@@ -29,7 +30,7 @@ STATE_HEADINGS = ("STATE", "OUTCOME", "MODE", "LAST", "RESULT", "ANSWER")
 """The columns whose words are coloured."""
 
 
-class Column:
+class Column(NamedTuple):
     """One column of a table.
 
     `text` is a key of the row, or a function of the row. Return the values of `cells` for numbers with units: they sort
@@ -37,20 +38,15 @@ class Column:
     order while they fit and have a value. `prose` marks a last column of sentences, which is wrapped.
     """
 
-    __slots__ = ("heading", "optional", "prose", "right", "text")
+    heading: str
+    text: str | Callable[[Row], Any]
+    right: bool = False
+    optional: int = 0
+    prose: bool = False
 
-    def __init__(
-        self,
-        heading: str,
-        text: str | Callable[[Row], Any],
-        right: bool = False,
-        *,
-        optional: int = 0,
-        prose: bool = False,
-    ) -> None:
-        self.heading = heading
-        self.text: Callable[[Row], Any] = text if callable(text) else lambda row: row.get(text, "")
-        self.right, self.optional, self.prose = right, optional, prose
+    def cell(self, row: Row) -> Any:
+        """Return the column's value in a row."""
+        return self.text(row) if callable(self.text) else row.get(self.text, "")
 
     @property
     def name(self) -> str:
@@ -74,7 +70,7 @@ def sorted_rows(rows: Sequence[Row], columns: Sequence[Column], sort: str) -> li
     """Return the rows in the order of `sort` (see `sort_keys`). Empty cells come last in both directions."""
     result = list(rows)
     for column, descending in reversed(sort_keys(columns, sort)):
-        cells = [(column.text(row), row) for row in result]
+        cells = [(column.cell(row), row) for row in result]
         filled = [pair for pair in cells if printable(pair[0]) != "-"]
         filled.sort(key=lambda pair: _order(pair[0]), reverse=descending)
         result = [row for _, row in filled] + [row for cell, row in cells if printable(cell) == "-"]
@@ -93,7 +89,7 @@ class _Cells:
     """A column with the text of all its rows."""
 
     def __init__(self, column: Column, rows: Sequence[Row]) -> None:
-        values = [column.text(row) for row in rows]
+        values = [column.cell(row) for row in rows]
         self.column = column
         self.texts = [printable(value) for value in values]
         self.fractions = [value.fraction if isinstance(value, Quantity) else None for value in values]
@@ -182,3 +178,19 @@ def table_lines(
                 yield from (
                     " " * INDENT + style.paint(line, DIM) for line in style.wrap(label + cells.texts[at], INDENT)
                 )
+
+
+class View(NamedTuple):
+    """The values of `--output wide` and `--sort`. `listing` sets them in VIEW for the running command."""
+
+    wide: bool = False
+    sort: str = ""
+
+    def lines(self, rows: Sequence[Row], columns: Sequence[Column], style: Style) -> Iterator[str]:
+        """Yield a table in this view. The columns that it is sorted by are always shown. Raises InvalidInput."""
+        kept = [column for column, _ in sort_keys(columns, self.sort)]
+        rows = sorted_rows(rows, columns, self.sort)
+        return table_lines(rows, columns, style._replace(width=0) if self.wide else style, kept)
+
+
+VIEW: ContextVar[View] = ContextVar("view", default=View())  # noqa: B039 - immutable

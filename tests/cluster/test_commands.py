@@ -4,9 +4,30 @@ from __future__ import annotations
 
 import json
 import signal
+from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
+from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import RESOURCES, Cluster, gate, is_alive, until
+
+Cli = Callable[..., tuple[object, str, str]]
+
+
+@pytest.fixture
+def cli(shared: Cluster, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> Cli:
+    """Runs a command on the shared cluster in this process, which saves a start. Returns status, output and errors."""
+    monkeypatch.setenv("MESOS_ACTOR_MASTERS", shared.masters)
+    monkeypatch.setenv("MESOS_ACTOR_KEY_DIR", str(shared.key_dir))
+
+    def run(*arguments: str) -> tuple[object, str, str]:
+        with pytest.raises(SystemExit) as ended:
+            app.run(list(arguments))
+        written = capfd.readouterr()
+        return ended.value.code, written.out, written.err
+
+    return run
 
 
 def test_status_of_a_cluster(shared: Cluster) -> None:
@@ -28,7 +49,6 @@ def test_agents_as_a_table_and_as_json(shared: Cluster) -> None:
     assert by_host["h1"]["attributes"] == {"rack": "r1"}
     assert table[0].split()[:3] == ["AGENT", "HOST", "STATE"]
     assert [line for line in table if by_host["h1"]["agent_id"] in line and RESOURCES.split(";")[0] in line] != []
-    assert shared.cli("agents", "--state", "unreachable").out == ""
 
 
 def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path: Path) -> None:
@@ -58,34 +78,11 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     assert "is FINISHED on h" in shared.ok("why", "look.0")
 
 
-def test_filters_that_match_nothing_say_why(shared: Cluster) -> None:
-    cases = [
-        (("agents", "--state", "GONE"), 0, "no agents match --state gone\n"),
-        (("tasks", "--agent", "nope"), 1, "mesos-actor: there is no agent 'nope'; see: mesos-actor agents\n"),
-        (("tasks", "--framework", "no"), 1, "mesos-actor: there is no framework 'no'; see: mesos-actor frameworks\n"),
-        (("offers", "--framework", "no"), 1, "mesos-actor: there is no framework 'no'; see: mesos-actor frameworks\n"),
-    ]
-    for arguments, status, words in cases:
-        ended = shared.cli(*arguments)
-        assert (ended.status, ended.out, ended.err) == (status, "", words), ended
-    agent = shared.json("agents", "--state", "Active")[0]["agent_id"]
-    idle = shared.cli("tasks", "--agent", agent, "--state", "killing")
-    assert (idle.status, idle.err) == (0, f"no tasks match --agent {agent} --state KILLING\n"), idle
-
-
-def test_logs_that_cannot_be_read(shared: Cluster) -> None:
-    framework_id = shared.batch("short", shell="true", group="short")
-    assert shared.cli("wait", framework_id).status == 0
-    cases = [
-        (("logs", "no-such-task"), "there is no task 'no-such-task'", 1),
-        (("logs", "--file", "no-such-file", "short.0"), "No such file", 1),
-        (("logs", "--file", "../../../../state.sqlite3", "short.0"), "state.sqlite3", 2),
-    ]
-    for arguments, words, status in cases:
-        ended = shared.cli(*arguments)
-        assert (ended.status, ended.out) == (status, ""), ended
-        assert words in ended.err, ended
-        assert len(ended.err.splitlines()) == 1, ended
+def test_filters_that_match_nothing_say_why(cli: Cli) -> None:
+    assert cli("agents", "--state", "GONE") == (0, "", "no agents match --state gone\n")
+    agent = json.loads(cli("agents", "--json", "--state", "Active")[1])[0]["agent_id"]
+    nothing = f"no tasks match --agent {agent} --state KILLING\n"
+    assert cli("tasks", "--agent", agent, "--state", "killing") == (0, "", nothing)
 
 
 def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cluster, tmp_path: Path) -> None:
@@ -101,13 +98,18 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
     assert "killed by the order of 'cluster'" in shared.ok("why", "victim.0")
 
 
-def test_a_name_that_is_not_there_is_status_1_whatever_is_wanted_of_it(shared: Cluster) -> None:
-    for arguments in (
-        *(("kill",), ("logs",), ("why",), ("teardown",), ("gone",), ("wait",), ("submit", "--again")),
-        *(("tasks", "--agent"), ("tasks", "--framework"), ("offers", "--framework"), ("service", "remove")),
-    ):
-        ended = shared.cli(*arguments, "no-such-thing")
-        assert (ended.status, ended.out, len(ended.err.splitlines())) == (1, "", 1), (arguments, ended)
+def test_a_name_that_is_not_there_is_status_1_and_one_line_whatever_is_wanted_of_it(cli: Cli) -> None:
+    for line, words in {
+        **dict.fromkeys(("kill no", "why no", "teardown no", "gone no", "wait no", "submit --again no"), ""),
+        "logs no": "there is no task 'no'",
+        "tasks --agent no": "mesos-actor: there is no agent 'no'; see: mesos-actor agents\n",
+        "tasks --framework no": "mesos-actor: there is no framework 'no'; see: mesos-actor frameworks\n",
+        "offers --framework no": "mesos-actor: there is no framework 'no'; see: mesos-actor frameworks\n",
+        "service remove no": "there is no service 'no'",
+        "service scale no 3": "there is no service 'no'",
+    }.items():
+        status, out, err = cli(*line.split())
+        assert (status, out, len(err.splitlines()), words in err) == (1, "", 1, True), (line, err)
 
 
 def test_teardown_ends_a_framework_and_its_tasks(shared: Cluster) -> None:
@@ -143,8 +145,6 @@ def test_why_a_framework_does_not_run(shared: Cluster) -> None:
 
     assert f"framework {framework_id} (nowhere) is active." in words
     assert {row["hostname"] for row in rows if row["kind"] == "agent"} == {"h1", "h2"}
-    nobody = shared.cli("why", "no-such-thing")
-    assert (nobody.status, len(nobody.err.splitlines())) == (1, 1), nobody
 
 
 def test_weights_and_roles(shared: Cluster, tmp_path: Path) -> None:
@@ -166,35 +166,30 @@ def test_weights_and_roles(shared: Cluster, tmp_path: Path) -> None:
     assert shared.cli("wait", framework_id).status == 0
 
 
-def test_offers_show_who_holds_what(shared: Cluster) -> None:
-    rows = shared.json("offers")
+def test_offers_show_who_holds_what(cli: Cli) -> None:
+    rows = json.loads(cli("offers", "--json")[1])
 
     assert rows == [] or {"offer_id", "framework_id", "resources"} <= rows[0].keys()
-    assert shared.cli("offers", "--framework", "no-such").out == ""
 
 
-def test_endpoints_and_files_of_a_task(shared: Cluster, tmp_path: Path) -> None:
+def test_endpoints_usage_and_files_of_a_task(shared: Cluster, cli: Cli, tmp_path: Path) -> None:
     framework_id = shared.batch("site", shell=f"mkdir out; seq 3 > out/n; {gate(tmp_path / 'go')}", group="page")
     shared.until_task("page.0", "RUNNING")
     listed = shared.json("endpoints", "page.site")
+    picture = shared.ok("top", "--once")
     (tmp_path / "go").touch()
     shared.ok("wait", framework_id)
     shared.ok("files", "cp", "page.0", "out", str(tmp_path))
 
     assert [row["task_id"] for row in listed] == ["page.0"]
+    assert [word for word in ("page.0", " MEM ", " MiB ") if word not in picture] == []
     assert (tmp_path / "out/n").read_text() == "1\n2\n3\n"
-
-
-def test_top_shows_the_tasks_that_run(shared: Cluster, tmp_path: Path) -> None:
-    framework_id = shared.batch("busy", shell=gate(tmp_path / "go"), group="busy")
-    shared.until_task("busy.0", "RUNNING")
-    picture = shared.ok("top", "--once")
-    (tmp_path / "go").touch()
-
-    assert "busy.0" in picture
-    assert " MEM " in picture
-    assert " MiB " in picture
-    assert shared.cli("wait", framework_id).status == 0
+    for file, words, expected in (
+        ("no-such-file", "No such file", 1),
+        ("../../../../state.sqlite3", "state.sqlite3", 2),
+    ):
+        status, out, err = cli("logs", "--file", file, "page.0")
+        assert (status, out, len(err.splitlines()), words in err) == (expected, "", 1, True), err
 
 
 def test_an_agent_that_is_gone_may_not_come_back(cluster: Cluster) -> None:

@@ -7,8 +7,6 @@ import os
 import signal
 from typing import Any
 
-import pytest
-
 from tests.cluster.real_cluster import Cluster, is_alive, until
 
 
@@ -40,8 +38,13 @@ def until_running(cluster: Cluster, framework_id: str, copies: int, version: int
     return found
 
 
-def test_a_service_is_applied_scaled_and_removed(shared: Cluster) -> None:
-    framework_id = shared.ok("service", "apply", "--wait", spec(shared, "web", instances=2, ports=1)).strip()
+def test_a_service_is_applied_three_times_at_once_scaled_and_removed(shared: Cluster) -> None:
+    file = spec(shared, "web", instances=2, ports=1)
+    several = [shared.spawn("service", "apply", "--wait", file) for _ in range(3)]
+    endings = [process.ended() for process in several]
+    assert [ended.status for ended in endings] == [0] * 3, endings
+    (framework_id,) = {ended.out.strip() for ended in endings}
+    assert [row["framework_id"] for row in shared.rows("frameworks", name="web")] == [framework_id]
     row = until_running(shared, framework_id, 2)
     listed = [one for one in shared.json("service", "list") if one["name"] == "web"]
     ports = [copy["ports"] for copy in row["copies"]]
@@ -56,25 +59,19 @@ def test_a_service_is_applied_scaled_and_removed(shared: Cluster) -> None:
     assert shared.framework(framework_id)["outcome"] == "removed"
 
 
-def test_applied_several_times_at_once_it_is_one_service(shared: Cluster) -> None:
-    file = spec(shared, "single", instances=1)
-    several = [shared.spawn("service", "apply", file) for _ in range(3)]
-    ids = {process.ended().out.strip() for process in several}
-
-    assert len(ids) == 1
-    assert [row["framework_id"] for row in shared.rows("frameworks", name="single")] == list(ids)
-    shared.ok("service", "remove", "single")
-
-
-def test_a_killed_copy_is_replaced(shared: Cluster) -> None:
+def test_a_killed_copy_and_a_killed_scheduler_are_replaced(shared: Cluster) -> None:
     framework_id = shared.ok("service", "apply", spec(shared, "kept", "$$", instances=1)).strip()
     (copy,) = until_running(shared, framework_id, 1)["copies"]
     pid = int(until(lambda: shared.ok("logs", copy["task_id"]), "its process id"))
     os.kill(pid, signal.SIGKILL)
     until(lambda: shared.service(framework_id)["copies"][0]["task_id"] not in ("", copy["task_id"]), "another copy")
-    until_running(shared, framework_id, 1)
-
+    (copy,) = until_running(shared, framework_id, 1)["copies"]
     assert not is_alive(pid)
+
+    (scheduler,) = shared.pids_with("apps.daemon.schedulers service")
+    os.kill(scheduler, signal.SIGKILL)
+    shared.ok("service", "scale", "kept", "2")
+    assert until_running(shared, framework_id, 2)["copies"][0]["task_id"] == copy["task_id"]
     shared.ok("service", "remove", "kept")
 
 
@@ -118,43 +115,17 @@ def test_a_version_that_does_not_come_up_takes_nothing_away_and_is_gone_back_fro
     shared.ok("service", "remove", "typo")
 
 
-@pytest.mark.parametrize(
-    ("broken", "failures"),
-    [({"cpus": 1_000}, 0), ({"shell": "exit 1", "backoff": "1h", "backoff_max": "1h"}, 1)],
-    ids=["too large for every agent", "failed and waits"],
-)
-def test_a_corrected_service_runs_at_once(shared: Cluster, broken: dict[str, Any], failures: int) -> None:
-    framework_id = shared.ok("service", "apply", spec(shared, "mended", **broken)).strip()
-    until(lambda: shared.service(framework_id)["copies"][0]["failures"] == failures, "it has failed")
+def test_a_corrected_service_runs_at_once(shared: Cluster) -> None:
+    """First it is too large for every agent, then it fails and waits for an hour."""
+    framework_id = shared.ok("service", "apply", spec(shared, "mended", cpus=1_000)).strip()
+    until(lambda: shared.service(framework_id)["copies"][0]["failures"] == 0, "its copy waits")
+    shared.ok("service", "apply", spec(shared, "mended", shell="exit 1", backoff="1h", backoff_max="1h"))
+    until(lambda: shared.service(framework_id)["copies"][0]["failures"] == 1, "it has run and failed")
 
     shared.ok("service", "apply", "--wait", spec(shared, "mended"))
 
     shared.ok("service", "remove", "mended")
     until(lambda: shared.framework(framework_id)["state"] == "removed", "the service is gone")
-
-
-def test_the_cluster_restarts_a_killed_scheduler(shared: Cluster) -> None:
-    framework_id = shared.ok("service", "apply", spec(shared, "orphan", instances=1)).strip()
-    (copy,) = until_running(shared, framework_id, 1)["copies"]
-    (scheduler,) = shared.pids_with("apps.daemon.schedulers service")
-    os.kill(scheduler, signal.SIGKILL)
-
-    shared.ok("service", "scale", "orphan", "2")
-
-    assert until_running(shared, framework_id, 2)["copies"][0]["task_id"] == copy["task_id"]
-    shared.ok("service", "remove", "orphan")
-
-
-def test_what_is_wrong_about_a_service_is_told_in_one_line(shared: Cluster) -> None:
-    cases = [
-        (("service", "scale", "no-such", "3"), "there is no service 'no-such'"),
-        (("service", "remove", "no-such"), "there is no service 'no-such'"),
-    ]
-    for arguments, words in cases:
-        ended = shared.cli(*arguments)
-        assert ended.status != 0, ended
-        assert words in ended.err, ended
-        assert len(ended.err.splitlines()) == 1, ended
 
 
 def test_a_copy_is_ready_once_its_sidecar_has_filled_their_volume(shared: Cluster) -> None:

@@ -24,8 +24,7 @@ from ....runtime.progress import Activity, activity
 from ....runtime.session import run
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..output import dropped_text, note, truncated_text
-from .task_input import TaskInput
-from .task_output import SHOW_AGAIN_S, TaskOutput
+from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
 
 NO_MASTER = "no-master"
 """Timer that aborts the run if no master registers the framework."""
@@ -169,7 +168,7 @@ class Foreground(InstanceScheduler):
             )
             return Exit.INTERRUPTED
         if self.interrupted:
-            self._tell_rest()
+            self._print_rerun_hint()
             _tell("interrupted; the tasks were ended")
             return Exit.INTERRUPTED
         if self.outcome == "finished":
@@ -182,13 +181,13 @@ class Foreground(InstanceScheduler):
         if result.signal is not None and signal_name(result.signal) not in words:
             words += f" ({signal_name(result.signal)})"
         if self.spec.instances > 1 or result.reason is not Reason.COMMAND_FAILED or not result.exit_status:
-            self._tell_rest()
+            self._print_rerun_hint()
             _tell(f"{task_id}{self.spec.which(index)} {result.state}: {words}")
         if result.reason is Reason.MAX_COMPLETION_TIME_REACHED:
             return Exit.OUT_OF_TIME
         return exit_of_task(result.exit_status, result.signal)
 
-    def _tell_rest(self) -> None:
+    def _print_rerun_hint(self) -> None:
         """If only some instances finished, print how to run the rest."""
         ranges = index_texts(self.unfinished)
         if 0 < len(self.unfinished) < self.count and len(ranges) <= MAX_RANGES:

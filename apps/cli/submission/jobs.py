@@ -19,9 +19,8 @@ from ....runtime import client
 from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
-from ..foreign_output import enforced_table
 from ..output import note
-from .away import away_text
+from ..views.tables import away_text
 
 if TYPE_CHECKING:
     from ....features.jobs.hosting.submission import Submission
@@ -133,16 +132,13 @@ def _check_may_retry(error: Unavailable, rows: Sequence[Row], deadline_s: float)
 def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> list[Row]:
     """Return each scheduler's answer to `show`, or else a row whose `away` says why there is none.
 
-    No question waits for another's answer. With an access table and several owners, a scheduler that is being restarted
-    is waited for only one timeout. Raises Unavailable if no master says whether there is a table.
+    No question waits for another's answer.
     """
 
     async def ask_all(opened: client.Client) -> list[Row]:
-        is_shared = len({one["principal"] for one in frameworks}) > 1 and await enforced_table(opened) is not None
-        patience_s = cluster.timeout_s if is_shared else START_TIMEOUT_S
         asked: list[asyncio.Task[Row]] = []
         for framework in frameworks:
-            asked.append(asyncio.create_task(_describe(opened, framework, time.monotonic() + patience_s)))
+            asked.append(asyncio.create_task(_describe(opened, framework)))
             await asyncio.sleep(ASK_INTERVAL_S)
         return await asyncio.gather(*asked)
 
@@ -150,11 +146,12 @@ def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> li
         return cluster.call(ask_all) if frameworks else []
 
 
-async def _describe(opened: client.Client, framework: Mapping[str, Any], deadline_s: float) -> Row:
+async def _describe(opened: client.Client, framework: Mapping[str, Any]) -> Row:
     known, name = {field: framework[field] for field in ("name", "framework_id", "state")}, framework["framework_id"]
     if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):
         return known | {"away": away_text(framework)}
     message = Instruct(client.new_id(), name, json.dumps({"do": "show"}).encode())
+    deadline_s = time.monotonic() + START_TIMEOUT_S
     try:
         while True:
             try:

@@ -1,4 +1,4 @@
-"""The task options shared by `run` and `submit`, which describe a batch on the command line instead of in a file."""
+"""The task options and items of `run` and `submit`, which describe a batch on the command line instead of in a file."""
 
 from __future__ import annotations
 
@@ -16,7 +16,68 @@ from typer.core import TyperCommand
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import plain_name
 from ..options import choice, whole
-from .items import ITEMS, command_lines, item_lines, split_items
+
+ITEMS = ":::"
+"""Each word after this separator is an item, as in GNU parallel."""
+
+_SETTING = re.compile(
+    r"""\{\s*("|\}|$)  # JSON
+    | \[{1,2}[\w.-]+\]{1,2}\s*(\#.*)?$  # [[task]]
+    | [\w."'-]+\s+=  # name = "x"; a shell allows no blank there
+    | [\w."'-]+=\s*([\[{] | ("[^"]*" | '[^']*' | [^\s"']*)\s*(\#.*)?$)  # name="x", and no command after it""",
+    re.VERBOSE,
+)
+_CONTINUED = re.compile(r"(?<!\\)(\\\\)*\\$")
+
+
+def split_items(words: Sequence[str]) -> tuple[Sequence[str], list[str] | None]:
+    """Split into the command before `:::` and the items after it (None without `:::`). Raises InvalidInput if `:::`
+    occurs twice."""
+    if ITEMS not in words:
+        return words, None
+    place = list(words).index(ITEMS)
+    items = list(words[place + 1 :])
+    if ITEMS in items:
+        raise InvalidInput(f"--each: {ITEMS} stands there twice; give one list, combined by the shell: {{a,b}}-{{1,2}}")
+    return words[:place], items
+
+
+def is_spec(raw: bytes) -> bool:
+    """Guess from the first significant line whether a text is meant as TOML or JSON, even if it is malformed."""
+    lines = (line.strip() for line in os.fsdecode(raw).splitlines())
+    first = next((line for line in lines if line and not line.startswith("#")), "")
+    return _SETTING.match(first) is not None
+
+
+def item_lines(raw: bytes) -> list[str]:
+    """The lines that are not blank."""
+    return [line for line in _lines(raw) if line.strip()]
+
+
+def command_lines(raw: bytes) -> list[str]:
+    """Return one command per line, skipping comments and blank lines. A trailing backslash continues a line. Raises
+    InvalidInput for a script, whose lines cannot run separately."""
+    if raw.startswith(b"#!"):
+        raise InvalidInput(
+            'the list of commands begins with #!, as a script does; run that as one command: --shell -- "$(cat FILE)"'
+        )
+    commands: list[str] = []
+    before = ""
+    for line in _lines(raw):
+        if not before and (not line.strip() or line.lstrip().startswith("#")):
+            continue
+        before += line
+        if _CONTINUED.search(before):
+            before = before[:-1]
+        else:
+            commands.append(before)
+            before = ""
+    return [*commands, before] if before.strip() else commands
+
+
+def _lines(raw: bytes) -> list[str]:
+    return os.fsdecode(raw).replace("\r\n", "\n").split("\n")
+
 
 RUN_ITEM = 'exec /bin/sh -c "$MESOS_ACTOR_ITEM"'
 
@@ -93,7 +154,7 @@ def _option(name: str) -> str:
     return "--" + name.replace("_", "-")
 
 
-class KnowsDashes(TyperCommand):
+class DashAwareCommand(TyperCommand):
     """A command that records whether its arguments followed `--`, to distinguish a program from a file name."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
@@ -197,7 +258,7 @@ def one_command(
         bool, typer.Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
     ] = False,
     revocable_cpus: Annotated[
-        bool, typer.Option("--revocable-cpus", help="Like --revocable, but with regular memory; for several teams.")
+        bool, typer.Option("--revocable-cpus", help="Like --revocable, but with regular memory.")
     ] = False,
     constraint: Annotated[
         list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
@@ -347,7 +408,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     return command, items
 
 
-def told_of_one(error: InvalidInput, batch: dict[str, Any], word: str) -> InvalidInput:
+def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str) -> InvalidInput:
     """Replace the spec location in the error with `word`: there is only one group, and the user did not name it."""
     name = batch["task"][0]["name"]
     return InvalidInput(str(error).replace(f"task[0] ({name})", word).replace(f"task ({name})", word))

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ...daemon.check import check
-from ...daemon.config import ProcessRole, StartConfig
 from ...daemon.reload import shown_value
+from ...daemon.start_config import ProcessRole, StartConfig
 from ..exit_status import Exit
 from ..output import Column, fail, print_rows
 

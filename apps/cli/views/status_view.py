@@ -9,12 +9,33 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 
 from ....runtime.connection import Connection
-from ...terminal.cells import printable, usage
-from ...terminal.style import Style
+from ...terminal.cells import age, printable, usage
+from ...terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
 from ...terminal.table import Row
 from ..output import print_object
-from .problems import problem_lines
-from .tables import scalars
+from .tables import away_text, scalars
+
+
+def problem_lines(status: Row, style: Style = PLAIN) -> Iterator[str]:
+    """Yield the lines for the problems in the row of `status`, and then an empty line."""
+    if not status["problems"]:
+        yield style.paint("No problems.", GREEN)
+    for problem in status["problems"]:
+        yield from lines_of_problem(problem, style)
+    if more := status["problem_count"] - len(status["problems"]):
+        yield f"and {more} more problems"
+    yield ""
+
+
+def lines_of_problem(problem: Row, style: Style) -> Iterator[str]:
+    """Yield the title, text, remedy and command of one problem."""
+    since = f" (for {age(problem['since_us'])})" if problem["since_us"] else ""
+    title = f"{problem['severity'].upper()}: {printable(problem['title'])}{since}"
+    yield from (style.paint(line, colour_of(problem["severity"])) for line in style.wrap(title))
+    yield from (f"  {line}" for field in ("text", "remedy") for line in style.wrap(printable(problem[field]), 2))
+    if problem["command"]:
+        yield f"  $ {style.paint(printable(problem['command']), BOLD)}"
+
 
 BAR_LENGTH = 20
 MAX_MISSING = 5
@@ -37,7 +58,7 @@ def print_status(cluster: Connection, as_json: bool) -> None:
     (row,) = cluster.query("status")
     if row["frameworks"]["disconnected"]:
         gone = cluster.query("frameworks", {"state": "disconnected"})
-        row = {**row, **{name: [*row[name], *_missing(gone)] for name in ("warnings", "other_warnings") if name in row}}
+        row = {**row, **{name: [*row[name], *_missing(gone)] for name in ("warnings", "other_warnings")}}
     if as_json:
         print_object(row, True)
         return
@@ -47,8 +68,6 @@ def print_status(cluster: Connection, as_json: bool) -> None:
 
 def _missing(frameworks: Sequence[Row]) -> list[str]:
     """Return advice for the first few disconnected schedulers."""
-    from ..submission.away import away_text
-
     texts = [text for framework in frameworks if (text := away_text(framework))]
     more = f"{len(texts) - MAX_MISSING} more; see: mesos-actor frameworks --state disconnected"
     return [*texts[:MAX_MISSING], *([more] if len(texts) > MAX_MISSING else ())]
@@ -75,8 +94,7 @@ def summary_lines(status: Row, style: Style) -> Iterator[str]:
         fraction = used.get(name, 0) / total[name]
         bar = f"{style.bar(fraction, BAR_LENGTH)} " if style.width >= 3 * BAR_LENGTH else ""
         yield f"{printable(name):<{indent}}{bar}{usage(name, used.get(name, 0), total[name])} used ({fraction:.0%})"
-    # A master of an earlier release has only `warnings`.
-    yield from (wrapped("warning", text) for text in status.get("other_warnings", status.get("warnings", ())))
+    yield from (wrapped("warning", text) for text in status["other_warnings"])
 
 
 def _counts(counts: dict[str, int]) -> str:

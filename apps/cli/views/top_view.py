@@ -19,8 +19,7 @@ from ....runtime.progress import activity
 from ...terminal import screen
 from ...terminal.cells import Quantity, duration, size, usage
 from ...terminal.style import PLAIN, YELLOW, Style
-from ...terminal.table import Column
-from ...terminal.view import View
+from ...terminal.table import Column, View
 
 MAX_SILENT = 5
 """Limit on the unresponsive agents that are named."""

@@ -8,9 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from ...terminal.style import Style
 from ..events import event_texts, holder_text
 from ..output import Row, age, print_rows, printable
-from ..submission.away import away_text
-from .problems import lines_of
-from .tables import REFUSALS, agent_state, ends_in, progress_of
+from .status_view import lines_of_problem
+from .tables import REFUSALS, agent_state, away_text, ends_in, progress_of
 
 MAX_LISTED, EXAMPLES = 10, 2
 """With more refusals than the first, only so many are shown for each reason."""
@@ -21,7 +20,7 @@ def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[st
     style, first = Style.of(sys.stdout), rows[0]
     for problem in problems:
         command = "" if problem["command"].startswith("mesos-actor why") else problem["command"]
-        print(*lines_of({**problem, "command": command}, style), "", sep="\n")
+        print(*lines_of_problem({**problem, "command": command}, style), "", sep="\n")
     refusals = [row for row in rows if row["kind"] == "agent"]
     # A scheduler suppresses offers while it has nothing to launch. Then the hosts are not the cause of anything.
     is_content = bool(refusals) and all(row["reason"] == "suppressed" for row in refusals)

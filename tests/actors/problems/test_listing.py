@@ -11,7 +11,7 @@ import pytest
 
 from mesos_actor.actors.actor import Context, Send
 from mesos_actor.actors.problems.problem import command
-from mesos_actor.apps.cli.views.problems import problem_lines
+from mesos_actor.apps.cli.views.status_view import problem_lines
 from mesos_actor.protocol.ids import Address, Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas

@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.chaos import bit_rot as rot
-from mesos_actor.apps.chaos.faults import Fault, Faults
+from mesos_actor.apps.chaos.faults import Fault, Faults, pick_bit
 from mesos_actor.apps.chaos.leads import Lead, Leads
 from mesos_actor.apps.chaos.processes import Kind, ManagedProcess, Trouble
 
@@ -70,16 +69,16 @@ def test_no_more_than_a_minority_of_the_masters_is_stopped_at_once(
 
 def test_a_process_that_ends_by_itself_is_trouble_unless_it_may(tmp_path: Path) -> None:
     made = faults(tmp_path, [("kill", "agent")])
-    made.look_for_trouble()
+    made.check_processes()
     framework = made.parts[-1]
     assert isinstance(framework, Still)
     framework.alive = False
     (tmp_path / "ledger-0.history").touch()
-    made.look_for_trouble()
+    made.check_processes()
     (tmp_path / "ledger-0.history").unlink()
 
     with pytest.raises(Trouble, match="ledger-0 ended by itself"):
-        made.look_for_trouble()
+        made.check_processes()
 
 
 @pytest.mark.parametrize("lives", [True, False])
@@ -143,7 +142,7 @@ def test_a_flipped_bit_may_keep_a_process_from_starting_that_names_the_file(
         assert (made.refused_rot, agent.away, agent.alive) == (bool(said), False, True)
         assert any(kept.read_bytes()) == (not said)
     else:
-        with pytest.raises(Trouble, match=r"does not name the file with a flipped bit: Rot"):
+        with pytest.raises(Trouble, match=r"does not name the file with a flipped bit: FlippedBit"):
             asyncio.run(run())
 
 
@@ -151,7 +150,7 @@ def test_only_what_a_killed_process_reads_again_may_rot(tmp_path: Path) -> None:
     for name in ("agent/state.sqlite3", "agent/launcher/exits.log", "agent/sandboxes/f/t/stdout", "agent/lock"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(b"x")
-    drawn = {rot.draw(tmp_path, random.Random(seed)) for seed in range(20)}
+    drawn = {pick_bit(tmp_path, random.Random(seed)) for seed in range(20)}
 
     assert {one.path.name for one in drawn if one is not None} == {"state.sqlite3"}
 
@@ -166,13 +165,13 @@ def test_an_agent_is_copied_once_and_its_copy_stays(tmp_path: Path, monkeypatch:
         started.append(part.name)
         part.away = False
 
-    monkeypatch.setattr("mesos_actor.apps.chaos.cloned_disks.ManagedProcess.start", begin)
-    monkeypatch.setattr("mesos_actor.apps.chaos.cloned_disks.ManagedProcess.is_alive", lambda part: True)
+    monkeypatch.setattr("mesos_actor.apps.chaos.faults.ManagedProcess.start", begin)
+    monkeypatch.setattr("mesos_actor.apps.chaos.faults.ManagedProcess.is_alive", lambda part: True)
 
     async def ready(_: ManagedProcess) -> None:
         """At once."""
 
-    monkeypatch.setattr("mesos_actor.apps.chaos.cloned_disks.ManagedProcess.until_ready", ready)
+    monkeypatch.setattr("mesos_actor.apps.chaos.faults.ManagedProcess.until_ready", ready)
     made = faults(tmp_path, [("clone", "agent")])
     agents = [part.name for part in made.parts if part.kind == "agent"]
     for name in agents:
@@ -195,7 +194,7 @@ def test_a_clone_has_a_disk_to_fill_and_a_host_to_cut_off(tmp_path: Path, monkey
     monkeypatch.setattr("mesos_actor.apps.chaos.faults.BETWEEN_S", (0, 0))
     monkeypatch.setattr("mesos_actor.apps.chaos.faults.AWAY_S", (0, 0))
     monkeypatch.setattr("mesos_actor.apps.chaos.hosts.make_disk", Path.mkdir)
-    monkeypatch.setattr("mesos_actor.apps.chaos.cloned_disks.ManagedProcess", lambda *given: Still(*given[:3]))
+    monkeypatch.setattr("mesos_actor.apps.chaos.faults.ManagedProcess", lambda *given: Still(*given[:3]))
     made = faults(tmp_path, [("clone", "agent")])
     made.disk_of["agent-0"], made.host_of["agent-0"] = tmp_path / "disk", 4
     (tmp_path / "disk" / "agent").mkdir(parents=True)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.chaos.order import tasks_left
 from mesos_actor.apps.chaos.processes import ManagedProcess, Trouble, start_ticks
+from mesos_actor.apps.chaos.run import tasks_left
 
 SLEEP = ["sleep", "60"]
 

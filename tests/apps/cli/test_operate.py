@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli import access, app, operate
-from mesos_actor.apps.cli.operate import SERVICES, held_up
+from mesos_actor.apps.cli import app, operate
+from mesos_actor.apps.cli.operate import SERVICES, why_blocked
+from mesos_actor.apps.cli.operators import access
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.submission import jobs
 from mesos_actor.protocol.errors import Unanswered, Unavailable
@@ -26,7 +27,7 @@ def row(**given: Any) -> dict[str, Any]:
     return {"name": "web", "framework_id": "c-0000", "state": "active", "principal": "ann", "copies": [], **given}
 
 
-def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float = 0, is_enforced: bool = True) -> None:
+def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float = 0) -> None:
     """Every scheduler answers `data` after `delay_s`, except the framework `away`, which is being restarted."""
 
     class Cluster:
@@ -39,7 +40,7 @@ def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float 
             return OperationResult(message.operation_id, True, data=data)
 
         async def query(self, what: str, match: object = None) -> list[dict[str, Any]]:
-            return [{"enforced": is_enforced} if what == "access" else row(job={"complete": True, "problem": ""})]
+            return [row(job={"complete": True, "problem": ""})]
 
     monkeypatch.setattr(Connection, "call", lambda *given: asyncio.run(given[-1](Cluster())))
 
@@ -73,26 +74,26 @@ def test_services_show_how_far_an_update_has_come(capsys: pytest.CaptureFixture[
 
 
 def test_what_holds_an_update_up_is_said_with_the_way_out() -> None:
-    assert held_up(updating()) == held_up(row()) == ""
-    assert "why c-0000" in held_up(updating(waiting=1))
-    stopped = held_up(updating(stopped="web.0.2 FAILED: exit status 1"))
+    assert why_blocked(updating()) == why_blocked(row()) == ""
+    assert "why c-0000" in why_blocked(updating(waiting=1))
+    stopped = why_blocked(updating(stopped="web.0.2 FAILED: exit status 1"))
     assert "web: version 4 did not come up" in stopped
     assert "web.0.2 FAILED: exit status 1" in stopped
     assert "service rollback web" in stopped
-    assert "rollback" not in held_up(updating(stopped="it FAILED", can_go_back=False))
+    assert "rollback" not in why_blocked(updating(stopped="it FAILED", can_go_back=False))
 
 
 def test_a_copy_that_is_not_there_is_explained() -> None:
     failed = {"index": 1, "task_id": "", "last_task_id": "web.1.7", "failures": 7}
     again = {"index": 0, "task_id": "web.0.4", "last_task_id": "web.0.4", "failures": 3}
 
-    assert "web: 2 of 3 copies wait for an agent" in held_up(updating(behind=0, missing=2))
-    assert "mesos-actor why c-0000" in held_up(updating(behind=0, missing=2))
-    told = held_up(updating(behind=0) | {"copies": [again, failed]})
+    assert "web: 2 of 3 copies wait for an agent" in why_blocked(updating(behind=0, missing=2))
+    assert "mesos-actor why c-0000" in why_blocked(updating(behind=0, missing=2))
+    told = why_blocked(updating(behind=0) | {"copies": [again, failed]})
     assert told.startswith("web: copy 1 has ended 7 times in a row; see: mesos-actor logs --stderr web.1.7.")
     assert "service retry web" in told
-    assert held_up(updating(behind=0) | {"copies": [again]}) == ""
-    assert held_up(row(state="disconnected", away="take it up")) == "take it up"
+    assert why_blocked(updating(behind=0) | {"copies": [again]}) == ""
+    assert why_blocked(row(state="disconnected", away="take it up")) == "take it up"
 
 
 @pytest.mark.parametrize("is_gone", [True, False])
@@ -163,20 +164,15 @@ def test_slow_schedulers_are_all_listed_and_are_waited_for_together(monkeypatch:
     assert time.monotonic() - began_s < 6  # one after another: 12 s
 
 
-@pytest.mark.parametrize(
-    ("other", "is_enforced", "waits"), [("eve", True, False), ("ann", True, True), ("eve", False, True)]
-)
-def test_a_restarting_scheduler_is_waited_for_longer_unless_teams_share_the_list(
-    monkeypatch: pytest.MonkeyPatch, other: str, is_enforced: bool, waits: bool
-) -> None:
-    use_schedulers(monkeypatch, b"{}", is_enforced=is_enforced)
-    monkeypatch.setattr(jobs, "START_TIMEOUT_S", 0.1 if waits else 20)
+def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_schedulers(monkeypatch, b"{}")
+    monkeypatch.setattr(jobs, "START_TIMEOUT_S", 0.1)
     monkeypatch.setattr(jobs, "RETRY_INTERVAL_S", 0.01)
 
     began_s = time.monotonic()
-    rows = jobs.describe(Connection("", "", True, 1e-9), [row(principal=other, framework_id="away"), row()])
+    rows = jobs.describe(Connection("", "", True, 1e-9), [row(framework_id="away"), row()])
     assert ["away" in one for one in rows] == [True, False]
-    assert (0.1 if waits else 0) < time.monotonic() - began_s < 20
+    assert 0.1 < time.monotonic() - began_s < 20
 
 
 @pytest.mark.parametrize("instances", [0, 1])

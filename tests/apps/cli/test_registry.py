@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.apps.cli import registry
+from mesos_actor.apps.cli.operators import registry
 from mesos_actor.apps.cli.output import print_rows
 
 

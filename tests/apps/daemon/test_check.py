@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.daemon.check import check
-from mesos_actor.apps.daemon.config import _READERS, _TABLES, load_config, own_hosts, part_of
+from mesos_actor.apps.daemon.config import _READERS, _TABLES, load_config
+from mesos_actor.apps.daemon.start_config import own_hosts, role_of
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.transport.security import create_cluster_key
 
@@ -33,7 +34,7 @@ def test_what_would_stop_a_start_is_an_error(
     create_cluster_key(tmp_path / "keys")
     given = {"as": "master", "masters": "127.0.0.1:1", "port": 0, "initialize": True}
     config = load_config({**given, "key_dir": tmp_path / "keys", "work_dir": tmp_path / "work", **options}, {})
-    errors = [one for one in check(config, part_of(config, own_hosts(config.masters))) if one.result == "error"]
+    errors = [one for one in check(config, role_of(config, own_hosts(config.masters))) if one.result == "error"]
 
     assert [(one.subject, words in one.text) for one in errors] == ([(subject, True)] if subject else []), errors
     assert [path.name for path in tmp_path.iterdir()] == ["keys"]

@@ -14,20 +14,12 @@ from hypothesis import strategies as st
 
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.apps.daemon import config as config_module
-from mesos_actor.apps.daemon.config import (
-    ProcessRole,
-    StartConfig,
-    default_work_dir,
-    load_config,
-    master_addresses,
-    own_hosts,
-    own_master,
-    parse_masters,
-    part_of,
-)
+from mesos_actor.apps.daemon.config import default_work_dir, load_config
+from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master, role_of
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.config_values import master_addresses, parse_masters
 
 
 def load(
@@ -44,7 +36,7 @@ def file(tmp_path: Path) -> Path:
 @pytest.mark.parametrize("options", [{}, {"as": "master", "http": "on"}])
 def test_an_agents_http_port_is_refused_where_it_would_be_ignored(options: dict[str, str]) -> None:
     with pytest.raises(ConfigError, match="is for agents with --http on"):
-        part_of(load_config({"agent_http_port": "5052", **options}, {}), ())
+        role_of(load_config({"agent_http_port": "5052", **options}, {}), ())
 
 
 def test_nothing_given_is_a_cluster_of_this_host_with_every_default() -> None:
@@ -53,7 +45,7 @@ def test_nothing_given_is_a_cluster_of_this_host_with_every_default() -> None:
     assert config == StartConfig(hostname=socket.gethostname(), work_dir=config.work_dir)
     assert config.work_dir.is_absolute()
     assert (config.sources, config.from_environment()) == ({}, {})
-    assert part_of(config, ()) == ProcessRole("both", 5_050)
+    assert role_of(config, ()) == ProcessRole("both", 5_050)
 
 
 # -- where settings come from
@@ -463,7 +455,7 @@ def test_masters_have_mailboxes() -> None:
 def test_a_process_is_a_master_when_its_own_address_is_in_the_list(
     options: dict[str, object], own: tuple[str, ...], part: ProcessRole
 ) -> None:
-    assert part_of(load(options), own) == part
+    assert role_of(load(options), own) == part
 
 
 @pytest.mark.parametrize(
@@ -475,7 +467,7 @@ def test_a_process_is_a_master_when_its_own_address_is_in_the_list(
 )
 def test_a_process_that_cannot_know_what_it_is_says_so(options: dict[str, object], words: str) -> None:
     with pytest.raises(ConfigError) as refusal:
-        part_of(load(options), ("h1",))
+        role_of(load(options), ("h1",))
 
     assert words in str(refusal.value)
 
@@ -497,16 +489,16 @@ def test_a_process_that_cannot_know_what_it_is_says_so(options: dict[str, object
 )
 def test_a_registry_is_begun_where_one_will_be(options: dict[str, object], words: str) -> None:
     with pytest.raises(ConfigError) as refusal:
-        part_of(load(options), ("h1",))
+        role_of(load(options), ("h1",))
 
     assert words in str(refusal.value)
 
 
 def test_a_master_is_told_how_its_registry_begins() -> None:
     for options in ({"masters": "h1,h2,h3", "initialize": True}, {"masters": "h1,h2,h3", "replace": True}):
-        assert part_of(load(options), ("h1",)) == ProcessRole("master", 5_050)
+        assert role_of(load(options), ("h1",)) == ProcessRole("master", 5_050)
     for alone in ({"initialize": True}, {"as": "master", "initialize": True}, {"masters": "h1", "initialize": True}):
-        assert part_of(load(alone), ("h1",)).role != "agent"
+        assert role_of(load(alone), ("h1",)).role != "agent"
 
 
 def test_a_registry_is_not_begun_in_two_ways(file: Path) -> None:
@@ -536,7 +528,7 @@ def test_a_registry_is_not_begun_in_two_ways(file: Path) -> None:
 )
 def test_a_master_finds_its_own_entry(options: dict[str, object], own: tuple[str, ...], entry: str) -> None:
     config = load(options)
-    part = part_of(config, own) if len(own) < 2 else ProcessRole("master", 5_050)
+    part = role_of(config, own) if len(own) < 2 else ProcessRole("master", 5_050)
 
     assert own_master(config, part, own) == entry
 
@@ -565,7 +557,7 @@ def test_a_list_of_masters_that_cannot_be_is_refused(options: dict[str, object],
     config, own = load(options), ("h1", "h1.local")
 
     with pytest.raises(ConfigError) as refusal:
-        own_master(config, part_of(config, own), own)
+        own_master(config, role_of(config, own), own)
 
     assert words in str(refusal.value)
 

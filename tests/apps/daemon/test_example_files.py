@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.daemon.config import load_config, part_of
+from mesos_actor.apps.daemon.config import load_config
 from mesos_actor.apps.daemon.reload import FIXED, RELOADED, changes
+from mesos_actor.apps.daemon.start_config import role_of
 
 ROOT = Path(__file__).resolve().parents[3]
 ROLES = {"master.toml": "master", "agent.toml": "agent", "one-host.toml": "both"}
@@ -18,7 +19,7 @@ ROLES = {"master.toml": "master", "agent.toml": "agent", "one-host.toml": "both"
 def test_each_commented_setting_is_the_default_and_is_marked_rightly(tmp_path: Path, name: str) -> None:
     example, role = ROOT / "examples" / "config" / name, ROLES[name]
     plain, text = load_config({}, {}, example), example.read_text()
-    assert part_of(plain, {"10.0.0.1"}).role == role
+    assert role_of(plain, {"10.0.0.1"}).role == role
     lines = re.findall(r"^#\w.*$", text, re.MULTILINE)
     assert lines
 

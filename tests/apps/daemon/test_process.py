@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import socket
 import stat
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,7 +13,7 @@ import pytest
 
 from mesos_actor.apps.daemon.agent_assembly import AgentAssembly
 from mesos_actor.apps.daemon.config import load_config
-from mesos_actor.apps.daemon.process import Daemon
+from mesos_actor.apps.daemon.process import Daemon, notify_ready, take_notify_socket
 from mesos_actor.isolation.pipeline.exit_reports import ExitReporter
 from mesos_actor.isolation.selection import Choice, possible_here
 from mesos_actor.protocol.errors import ConfigError
@@ -25,6 +27,17 @@ from mesos_actor.runtime.loop import Runtime
 from mesos_actor.runtime.store import SqliteStore, is_unused
 from mesos_actor.runtime.work_directory import STORE_FILE
 from mesos_actor.transport.security import create_cluster_key
+
+
+def test_systemd_is_told_and_child_processes_are_not(monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as systemd:
+        systemd.bind("")  # any free abstract name
+        monkeypatch.setenv("NOTIFY_SOCKET", "@" + systemd.getsockname()[1:].decode())
+
+        notify_ready(take_notify_socket())
+
+        assert (systemd.recv(100), "NOTIFY_SOCKET" in os.environ) == (b"READY=1", False)
+
 
 RESOURCES = "cpus:1;mem:64;disk:64;ports:[1-2]"
 

@@ -92,3 +92,7 @@ def test_numbers_have_units_and_a_small_one_is_not_zero() -> None:
 
 def test_the_most_serious_word_gives_the_colour() -> None:
     assert [colour_of(state) for state in ("RUNNING,unhealthy", "active,draining", "other")] == [RED, YELLOW, ""]
+
+
+def test_wide_characters_take_two_columns_and_accents_none() -> None:
+    assert [text_width(text) for text in ("host", "東京", "e\u0301", "█░…", "🚀")] == [4, 4, 1, 3, 2]

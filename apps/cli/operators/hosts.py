@@ -9,9 +9,9 @@ from typing import Annotated
 
 import typer
 
-from ...features.jobs.specs.task_shape import duration_ms
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.hosts import (
+from ....features.jobs.specs.task_shape import duration_ms
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.hosts import (
     ChangeMaintenance,
     CordonAgent,
     Drain,
@@ -20,16 +20,13 @@ from ...protocol.messages.hosts import (
     MaintenanceWindow,
     UncordonAgent,
 )
-from ...protocol.messages.values import Unavailability
-from ...protocol.validation.hosts import check_maintenance, is_ip
-from ...runtime.connection import Connection
-from ..terminal.listing import listing
-from .events import agents_named, holder_text, local_time, poll
-from .options import (
-    CLUSTER,
-    AsJson,
-)
-from .output import Column, Row, fail, note, print_rows, printable
+from ....protocol.messages.values import Unavailability
+from ....protocol.validation.hosts import check_maintenance, is_ip
+from ....runtime.connection import Connection, new_id
+from ...terminal.listing import listing
+from ..events import agents_named, holder_text, local_time, poll
+from ..options import CLUSTER, AsJson
+from ..output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
 Machines = Annotated[list[str], typer.Argument(metavar="HOST...", help="Host names or IP addresses.")]
@@ -75,8 +72,6 @@ def agents_of(cluster: Connection, host: str) -> list[Row]:
 
 
 def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> list[Row]:
-    from ...runtime.client import new_id
-
     agents = agents_of(cluster, host)
     for agent in agents:
         cluster.order(CordonAgent(new_id(), agent["agent_id"], reason, how))
@@ -88,11 +83,7 @@ def _name(agent: Row) -> str:
     return printable(f"{agent['hostname']} ({agent['agent_id']})")
 
 
-def cordon(
-    host: Host,
-    reason: Reason = "",
-    cluster: Connection = CLUSTER,
-) -> None:
+def cordon(host: Host, reason: Reason = "", cluster: Connection = CLUSTER) -> None:
     """Start no new tasks on a host. Running tasks stay."""
     _cordon(cluster, host, reason, None)
 
@@ -143,8 +134,6 @@ def _watch(cluster: Connection, agent: Row, until_gone: bool) -> None:
 
 def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
     """Reactivate a host: end its cordon, drain or quarantine, so that it gets tasks again."""
-    from ...runtime.client import new_id
-
     for agent in agents_of(cluster, host):
         if agent.get("cordon") or agent.get("failures"):
             cluster.order(UncordonAgent(new_id(), agent["agent_id"]))
@@ -159,8 +148,6 @@ def schedule(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Announce maintenance to the frameworks that use these hosts. No task is stopped: use drain for that."""
-    from ...runtime.client import new_id
-
     period = Unavailability(_start_ns(start), duration_ms(duration, "--duration") * 1_000_000 if duration else None)
     windows = (MaintenanceWindow(tuple(MachineId(ip=one) if is_ip(one) else MachineId(one) for one in hosts), period),)
     check_maintenance(Maintenance(windows))
@@ -181,10 +168,7 @@ def _start_ns(text: str) -> int:
 
 
 @listing
-def list_machines(
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def list_machines(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The maintenance schedule, with the frameworks' answers to its inverse offers."""
 
     print_rows(cluster.query("maintenance"), MACHINES, as_json, "no maintenance")
@@ -192,8 +176,6 @@ def list_machines(
 
 def _machine_command(action: str) -> Callable[..., None]:
     def command(hosts: Machines, cluster: Connection = CLUSTER) -> None:
-        from ...runtime.client import new_id
-
         rows = cluster.query("maintenance")
         machines: list[MachineId] = []
         for host in hosts:

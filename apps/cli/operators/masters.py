@@ -7,19 +7,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ...runtime.connection import Connection
-from ...runtime.progress import activity
-from ..terminal.listing import listing
-from .exit_status import Exit
-from .options import (
-    CLUSTER,
-    SLOW_CLUSTER,
-    AsJson,
-)
-from .output import Column, Row, fail, note, print_rows, size
+from ....runtime.connection import Connection
+from ....runtime.progress import activity
+from ...terminal.listing import listing
+from ..exit_status import Exit
+from ..options import CLUSTER, SLOW_CLUSTER, AsJson
+from ..output import Column, Row, fail, note, print_rows, size
 
 if TYPE_CHECKING:
-    from ...runtime.registry_client import Standing
+    from ....runtime.registry_client import Standing
 
 
 def register(app: typer.Typer) -> None:
@@ -39,7 +35,7 @@ MASTERS = (
     Column("TERM", "term", right=True),
     Column("COMMIT", "commit_index", right=True),
     Column("APPLIED", "applied_index", right=True, optional=2),
-    Column("LAG", lambda row: "unknown" if _is_silent(row) else _known(row["lag"]), right=True),
+    Column("LAG", lambda row: "unknown" if _is_silent(row) else row["lag"], right=True),
     Column("LOG", lambda row: size(row["log_bytes"]) if "log_bytes" in row else "", right=True, optional=2),
     Column("HEARD", lambda row: _heard(row), right=True),
     Column("CLOCK", lambda row: _clock(row.get("ahead_ms")), right=True, optional=1),
@@ -48,11 +44,7 @@ MASTERS = (
 
 
 @listing
-def show_masters(
-    context: typer.Context,
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def show_masters(context: typer.Context, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The masters: who leads (*), and how far each has come with the registry.
 
     LAG: entries that the leader has and this one not yet; unknown of one that has not heard from the leader for two
@@ -70,14 +62,14 @@ def show_masters(
     if context.invoked_subcommand is not None:
         _refuse_options_before(context)
         return
-    from ...runtime.registry_client import describe
+    from ....runtime.registry_client import describe
 
     with activity("asking the masters"):
         standings = cluster.call(describe)
     rows = master_rows(standings)
     print_rows(rows, MASTERS, as_json, "no masters")
     for row in rows:
-        if hint := _waits(row):
+        if hint := _advice(row):
             note(hint)
         if condition := row.get("condition"):
             since = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(row["condition_since_us"] / 1_000_000))
@@ -97,8 +89,8 @@ def _refuse_options_before(context: typer.Context) -> None:
 
 def master_rows(standings: list[Standing]) -> list[dict[str, Any]]:
     """Return a row per master. For a master that did not reply, use the leader's information."""
-    from ...runtime.config_values import name_of
-    from ...runtime.registry_client import leader_of
+    from ....runtime.config_values import name_of
+    from ....runtime.registry_client import leader_of
 
     leader = leader_of(standings)
     peers = {peer.name: peer for peer in leader.peers} if leader is not None else {}
@@ -138,10 +130,6 @@ def master_rows(standings: list[Standing]) -> list[dict[str, Any]]:
     return rows
 
 
-def _known(value: object) -> object:
-    return "" if value is None else value
-
-
 def _heard(row: Row) -> str:
     if row["leads"] or "silent_ms" not in row:
         return ""
@@ -159,7 +147,7 @@ def _clock(ahead_ms: int | None) -> str:
     return "" if ahead_ms is None else f"{ahead_ms / 1_000:+.1f} s" if abs(ahead_ms) >= 1_000 else "ok"
 
 
-def _waits(row: Row) -> str:
+def _advice(row: Row) -> str:
     """Return advice for the operator about a master that has not joined yet."""
     others = ", ".join(row.get("missing", ()))
     if row["state"] == "founding":
@@ -190,8 +178,8 @@ def transfer(
     \b
     Example, before the leading master's host is taken down: mesos-actor masters transfer 10.0.0.2:5050
     """
-    from ...runtime import registry_client
-    from ...runtime.config_values import host_and_port, join_host_port
+    from ....runtime import registry_client
+    from ....runtime.config_values import host_and_port, join_host_port
 
     wanted = join_host_port(*host_and_port("transfer", to)) if to else ""
     with activity("waiting for the new leader"):

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ...protocol.ids import Node, node_of
-from .options import CLUSTER, KeyDir, SecureConnection
-from .output import fail
+from ....protocol.ids import Node, node_of
+from ..options import CLUSTER, KeyDir, SecureConnection
+from ..output import fail
 
 if TYPE_CHECKING:
-    from ...transport.security import Keys
+    from ....transport.security import Keys
 
 PROBES_AT_ONCE = 100
 MAX_LISTED = 20
@@ -29,14 +29,14 @@ def register(app: typer.Typer) -> None:
 
 
 def _directory(key_dir: str | Path | None) -> Path:
-    from ...transport.security import user_key_dir
+    from ....transport.security import user_key_dir
 
     return Path(key_dir).expanduser() if key_dir else user_key_dir()
 
 
 def rotate(key_dir: KeyDir = "") -> None:
     """Make a new cluster key. The previous one stays valid until `keys retire`."""
-    from ...transport import key_files
+    from ....transport import key_files
 
     key_files.rotate(directory := _directory(key_dir))
     has_agents = key_files.master_keys(directory).agents_public is not None
@@ -53,8 +53,8 @@ def retire(
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """End a rotation: make the previous cluster key invalid, unless a process or a secret still needs it."""
-    from ...runtime.credentials import credentials
-    from ...transport import key_files
+    from ....runtime.credentials import credentials
+    from ....transport import key_files
 
     keys = key_files.master_keys(directory := _directory(cluster.key_dir))
     if keys.previous_public is None:
@@ -84,9 +84,9 @@ async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> t
     import zmq
     from msgspec.structs import replace
 
-    from ...transport.key_ring import Handshake, KeyRing
-    from ...transport.settings import TransportSettings
-    from ...transport.zmq_sockets import Dialled
+    from ....transport.key_ring import Handshake, KeyRing
+    from ....transport.settings import TransportSettings
+    from ....transport.zmq_sockets import Dialled
 
     usable, silent = replace(keys, previous_agents_public=None), set[Node]()
     loop, room, ring = asyncio.get_running_loop(), asyncio.Semaphore(PROBES_AT_ONCE), KeyRing(usable, print)
@@ -130,7 +130,7 @@ def agent(
     key_dir: KeyDir = "",
 ) -> None:
     """Make a key directory for one host's agent, which then needs no cluster.key."""
-    from ...transport import key_files
+    from ....transport import key_files
 
     key_files.create_agent_key(own := _directory(key_dir), host, directory.expanduser())
     print(
@@ -146,7 +146,7 @@ def master(
     key_dir: KeyDir = "",
 ) -> None:
     """Make a key directory for one master, which then needs no cluster.key."""
-    from ...transport import key_files
+    from ....transport import key_files
 
     key_files.create_master_key(own := _directory(key_dir), host, directory.expanduser())
     print(
@@ -160,7 +160,7 @@ def revoke(
     key_dir: KeyDir = "",
 ) -> None:
     """Withdraw the own keys of one host's master and agent."""
-    from ...transport import key_files
+    from ....transport import key_files
 
     for name in key_files.revoke(own := _directory(key_dir), host):
         if name == "cluster.pub":

@@ -7,15 +7,14 @@ from typing import Annotated
 
 import typer
 
-from ...runtime.connection import Connection
-from ..terminal.cells import MEBIBYTE_RESOURCES
-from ..terminal.listing import listing
-from .options import (
-    CLUSTER,
-    AsJson,
-)
-from .output import Column, Row, fail, print_rows
-from .views.tables import resource_columns
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Role
+from ....runtime.connection import Connection, new_id
+from ...terminal.cells import MEBIBYTE_RESOURCES
+from ...terminal.listing import listing
+from ..options import CLUSTER, AsJson
+from ..output import Column, Row, fail, print_rows
+from ..views.tables import resource_columns
 
 RoleName = Annotated[str, typer.Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
 
@@ -48,10 +47,7 @@ def register(app: typer.Typer) -> None:
 
 
 @listing
-def list_quotas(
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def list_quotas(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The roles with a quota, and what each consumes with those below it: `2/4` is 2 of 4."""
     print_rows(cluster.query("quotas"), QUOTAS, as_json, "no role has a quota")
 
@@ -73,10 +69,8 @@ def set_quota(
 
     Example: mesos-actor quota set eng --guarantee cpus:8,mem:16GiB --limit cpus:32
     """
-    from ...protocol.ids import Role
-    from ...protocol.messages.quotas import Quota, UpdateQuotas
-    from ...protocol.validation.quotas import amounts_text
-    from ...runtime.client import new_id
+    from ....protocol.messages.quotas import Quota, UpdateQuotas
+    from ....protocol.validation.quotas import amounts_text
 
     if guarantee is None and limit is None:
         raise typer.BadParameter("give --guarantee, --limit or both")
@@ -92,9 +86,7 @@ def set_quota(
 
 def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
     """Remove a role's guarantees and limits. The roles below it keep theirs."""
-    from ...protocol.ids import Role
-    from ...protocol.messages.quotas import Quota, UpdateQuotas
-    from ...runtime.client import new_id
+    from ....protocol.messages.quotas import Quota, UpdateQuotas
 
     rows = cluster.query("quotas", {"role": role})
     if not any(row["guarantees"] or row["limits"] for row in rows):
@@ -109,8 +101,7 @@ def _milli(numbers: dict[str, float]) -> dict[str, int]:
 
 def _parse(option: str, text: str) -> dict[str, int]:
     """Thousandths by name, from `cpus:8,mem:16GiB` or `none`. Unlike resources, an amount may be 0."""
-    from ...protocol.errors import InvalidInput
-    from ...protocol.resources.text import SIZED_NAMES, milli_of
+    from ....protocol.resources.text import SIZED_NAMES, milli_of
 
     amounts: dict[str, int] = {}
     for part in () if text == "none" else text.replace(",", ";").split(";"):

@@ -8,22 +8,19 @@ from typing import Annotated
 
 import typer
 
-from ...actors.reservations import plans
-from ...actors.reservations.selection import select
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.operations import ChangeResources
-from ...protocol.resources import operations
-from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.text import milli_of, scalar_text
-from ...runtime.connection import Connection
-from ..terminal.cells import amount
-from ..terminal.listing import listing
+from ....actors.reservations import plans
+from ....actors.reservations.selection import select
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.operations import ChangeResources
+from ....protocol.resources import operations
+from ....protocol.resources.bundle import Resource, Resources
+from ....protocol.resources.text import milli_of, scalar_text
+from ....runtime.connection import Connection, new_id
+from ...terminal.cells import amount
+from ...terminal.listing import listing
+from ..options import CLUSTER, AsJson
+from ..output import Column, Row, fail, note, print_rows, printable
 from .hosts import agents_of
-from .options import (
-    CLUSTER,
-    AsJson,
-)
-from .output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, or an agent's id.")]
 ForRole = Annotated[str, typer.Option("--role", metavar="ROLE", help="The role that it is reserved for.")]
@@ -91,8 +88,6 @@ def _unused(cluster: Connection, host: str) -> tuple[Row, Resources]:
 
 
 def _change(cluster: Connection, agent: Row, plan: Sequence[operations.ResourceOperation], done: str) -> None:
-    from ...runtime.client import new_id
-
     if plan:
         cluster.order(ChangeResources(new_id(), agent["agent_id"], tuple(plan)))
     print(printable(f"{agent['hostname']} ({agent['agent_id']}): {done}"))
@@ -143,12 +138,7 @@ def unreserve(
 
 
 @listing
-def reservations(
-    role: OfRole = "",
-    host: OnHost = "",
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def reservations(role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The static and dynamic reservations of the registered agents."""
     rows = _query(cluster, "resources", host, role=role, reserved="true")
     print_rows(rows, RESERVATIONS, as_json, "no reservations")
@@ -174,12 +164,7 @@ def _one_volume(cluster: Connection, name: str, role: str, host: str) -> tuple[R
 
 
 @listing
-def list_volumes(
-    role: OfRole = "",
-    host: OnHost = "",
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def list_volumes(role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The volumes, with the tasks that use them."""
     print_rows(_volumes(cluster, host, role=role), VOLUMES, as_json, "no volumes")
 
@@ -201,13 +186,7 @@ def create(
     _change(cluster, agent, plan, f"created {name}, {scalar_text(plan[-1].result.scalar('disk'))} MB")
 
 
-def resize(
-    name: Name,
-    size: Size,
-    role: OfRole = "",
-    host: OnHost = "",
-    cluster: Connection = CLUSTER,
-) -> None:
+def resize(name: Name, size: Size, role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER) -> None:
     """Grow or shrink a volume that no task uses. For a service's volumes, change its file and apply it."""
     size_milli = _size_milli(size)
     row, volume = _one_volume(cluster, name, role, host)

@@ -11,18 +11,15 @@ from typing import Annotated
 import msgspec
 import typer
 
-from ...protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
-from ...protocol.messages.access import AccessRule, AccessTable, ChangeAccess
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.validation.access import changed_table
-from ...runtime.connection import Connection
-from ..terminal.listing import listing
-from .events import Since, Until, local_time, period_us
-from .options import (
-    CLUSTER,
-    AsJson,
-)
-from .output import Column, fail, note, print_rows, printable
+from ....protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
+from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
+from ....protocol.messages.values import FrameworkInfo
+from ....protocol.validation.access import changed_table
+from ....runtime.connection import Connection, new_id
+from ...terminal.listing import listing
+from ..events import Since, Until, local_time, period_us
+from ..options import CLUSTER, AsJson
+from ..output import Column, fail, note, print_rows, printable
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="A principal, or @GROUP.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show the resulting table and change nothing.")]
@@ -83,11 +80,11 @@ def _print(table: AccessTable) -> None:
 
 
 def _warn_of_agents(cluster: Connection, table: AccessTable) -> None:
-    """If the table separates several teams, name the principals and hosts that lack a limit between them."""
+    """If the table restricts anybody, name the principals and hosts that lack a limit between teams."""
 
-    if not table.enforced or len({role.partition("/")[0] for rule in table.rules for role in rule.roles}) < 2:
-        return
     access = Access(table)
+    if not table.enforced or not access.restricted:
+        return
     if on_host := sorted(name for name in access.restricted if not access.is_kept_off_host_network(name)):
         note(f"warning: {_some(on_host, 'access show')}: {ON_HOST_NETWORK}")
     decided = {name for rule in table.rules if rule.segment for name in (rule.name, *rule.members)}
@@ -167,8 +164,6 @@ def set_rule(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Create a rule or replace the given fields of one, and enforce the table."""
-    from ...runtime.client import new_id
-
     table = _table(cluster)
     given = {"members": members, "users": users, "roles": roles, "rights": rights}
     fields = {field: tuple(text.replace(",", " ").split()) for field, text in given.items() if text is not None}
@@ -178,14 +173,8 @@ def set_rule(
     _change(cluster, table, ChangeAccess(new_id(), (rule,)), dry_run)
 
 
-def remove(
-    name: Name,
-    dry_run: DryRun = False,
-    cluster: Connection = CLUSTER,
-) -> None:
+def remove(name: Name, dry_run: DryRun = False, cluster: Connection = CLUSTER) -> None:
     """Delete a rule. The table stays enforced, even without rules."""
-    from ...runtime.client import new_id
-
     table = _table(cluster)
     if all(rule.name != name for rule in table.rules):
         fail(f"there is no rule {name!r}; see: mesos-actor access show")
@@ -194,16 +183,11 @@ def remove(
 
 def off(cluster: Connection = CLUSTER) -> None:
     """Stop enforcing the table. The rules stay, and the next `access set` enforces them again."""
-    from ...runtime.client import new_id
-
     cluster.order(ChangeAccess(new_id(), enforced=False))
     note(OFF)
 
 
-def show(
-    as_json: AsJson = False,
-    cluster: Connection = CLUSTER,
-) -> None:
+def show(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
     """The access table, and the hosts that do not enforce the limits between its teams. A client without the right
     `all` sees only its own rules."""
     table = _table(cluster)

@@ -7,17 +7,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ...protocol.errors import NotFound
-from ...runtime.connection import Connection
-from ...runtime.progress import activity
-from .options import (
-    CLUSTER,
-    AsJson,
-)
-from .output import Column, Row, fail, note, print_rows
+from ....protocol.errors import NotFound
+from ....protocol.ids import Node, address, node_of
+from ....runtime.connection import Connection, new_id
+from ....runtime.progress import activity
+from ..options import CLUSTER, AsJson
+from ..output import Column, Row, fail, note, print_rows
 
 if TYPE_CHECKING:
-    from ...runtime.client import Client
+    from ....runtime.client import Client
 
 AT_ONCE = 256
 """Limit on the processes that are asked at the same time."""
@@ -64,10 +62,9 @@ def _change(row: Row) -> str:
 
 async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
     """Map the node of each wanted process to its name. Masters can be named while none leads. Raises NotFound."""
-    from ...actors.problems.problem import named
-    from ...protocol.ids import node_of
-    from ...runtime.registry_client import describe
-    from .events import agents_named
+    from ....actors.problems.problem import named
+    from ....runtime.registry_client import describe
+    from ..events import agents_named
 
     names = [standing.name for standing in await describe(client)]
     found = {f"tcp://{name}": f"master {name}" for name in names if name in hosts or not hosts}
@@ -87,10 +84,8 @@ async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
 async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
     import asyncio
 
-    from ...protocol.ids import Node, address
-    from ...protocol.messages.reload import ReloadSettings
-    from ...protocol.messages.scheduler import OperationResult
-    from ...runtime.client import new_id
+    from ....protocol.messages.reload import ReloadSettings
+    from ....protocol.messages.scheduler import OperationResult
 
     turn = asyncio.Semaphore(AT_ONCE)
 
@@ -101,7 +96,7 @@ async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
         if isinstance(answer, OperationResult) and answer.ok:
             return [{"process": name, **change} for change in json.loads(answer.data)]
         if answer is None:
-            return [{"process": name, "result": "silent", "text": "no answer; is it running, and of this release?"}]
+            return [{"process": name, "result": "silent", "text": "no answer; is it running?"}]
         return [{"process": name, "result": "refused", "text": getattr(answer, "text", "")}]
 
     with activity("reloading") as shown:

@@ -8,17 +8,13 @@ from typing import Annotated
 
 import typer
 
-from ...protocol.ids import Role
-from ...protocol.messages.secrets import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
-from ...runtime.connection import Connection
-from ..terminal.listing import listing
-from .events import local_time
-from .options import (
-    CLUSTER,
-    AsJson,
-    SecureConnection,
-)
-from .output import Column, fail, print_rows
+from ....protocol.ids import Role
+from ....protocol.messages.secrets import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
+from ....runtime.connection import Connection, new_id
+from ...terminal.listing import listing
+from ..events import local_time
+from ..options import CLUSTER, AsJson, SecureConnection
+from ..output import Column, fail, print_rows
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
 OfRole = Annotated[str, typer.Option("--role", help="The role whose tasks may use it, with the roles below.")]
@@ -43,8 +39,6 @@ def register(app: typer.Typer) -> None:
 
 def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUSTER) -> None:
     """Create or replace a secret. Its value is the standard input, or is asked for on a terminal."""
-    from ...runtime.client import new_id
-
     data = getpass.getpass("Value: ").encode() if sys.stdin.isatty() else sys.stdin.buffer.read(MAX_SECRET_BYTES + 1)
     if not 0 < len(data) <= MAX_SECRET_BYTES:
         fail(f"the value is {'too long' if data else 'empty'}; give 1 to {MAX_SECRET_BYTES} bytes on standard input")
@@ -54,17 +48,12 @@ def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUST
 
 def remove(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUSTER) -> None:
     """Delete a secret. Running tasks keep their copies."""
-    from ...runtime.client import new_id
-
     cluster.order(RemoveSecret(new_id(), Role(role), name))
     print(f"secret {name} of role {role}: removed")
 
 
 @listing
-def list_secrets(
-    as_json: AsJson = False,
-    cluster: Connection = CLUSTER,
-) -> None:
+def list_secrets(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
     """The names of your roles' secrets, and which cluster key encrypts each. No command shows a value."""
 
     print_rows(cluster.query("secrets"), SECRETS, as_json, "there are no secrets")

@@ -8,22 +8,18 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ...runtime.connection import Connection
-from ...runtime.progress import activity
-from .options import (
-    CLUSTER,
-    SLOW_CLUSTER,
-    AsJson,
-)
-from .output import Column, Row, age, fail, note, print_object, print_rows
+from ....runtime.connection import Connection
+from ....runtime.progress import activity
+from ..options import CLUSTER, SLOW_CLUSTER, AsJson
+from ..output import Column, Row, age, fail, note, print_object, print_rows
 
 if TYPE_CHECKING:
-    from ...raft.backup import Backup
-    from ...runtime.registry_client import RegistryText
+    from ....raft.backup import Backup
+    from ....runtime.registry_client import RegistryText
 
 
 def register(app: typer.Typer) -> None:
@@ -105,11 +101,7 @@ def _left(row: Row) -> str:
     return f"{max(0, row['deadline_us'] / 1_000_000 - time.time()):.0f} s"
 
 
-def show(
-    stale: Stale = False,
-    cluster: Connection = CLUSTER,
-    as_json: AsJson = False,
-) -> None:
+def show(stale: Stale = False, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """What is replicated: the cluster, its masters' disks, agents, frameworks, weights; and what the frameworks of each
     principal take of it, those that were removed and are remembered too.
 
@@ -118,13 +110,15 @@ def show(
       mesos-actor registry show
       mesos-actor registry show --stale --masters 10.0.0.3:5050
     """
-    from ...raft.backup import decode_backup, digest
+    import msgspec
 
-    text = _ask_for_registry(cluster, stale)
+    from ....raft.backup import decode_backup, digest
+
+    text = _read_registry(cluster, stale)
     backup = decode_backup(text.data)
     tables = [*_tables(), *UNCOUNTED_TABLES]
     kinds: dict[str, list[Row]] = {kind: [] for kind in ("ClusterRecord", *(kind for kind, _, _ in tables))}
-    for row in _plain(backup):
+    for row in map(msgspec.to_builtins, backup.records):
         kinds[row["t"]].append(row)
     head = {
         "cluster_id": backup.cluster_id,
@@ -151,7 +145,7 @@ def show(
 
 def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:
     """Return TABLES, followed by a table with one column per field for each record class that TABLES does not list."""
-    from ...protocol.messages.registry import RECORD_KINDS
+    from ....protocol.messages.registry import RECORD_KINDS
 
     listed = {"ClusterRecord", *(kind for kind, _, _ in (*TABLES, *UNCOUNTED_TABLES))}
     others = [
@@ -164,8 +158,8 @@ def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:
 
 def _accounts(backup: Backup) -> list[Row]:
     """Return the registry space used by each principal's frameworks, largest first."""
-    from ...protocol.messages.registry import FrameworkRecord
-    from ...raft.accounts import Accounts
+    from ....protocol.messages.registry import FrameworkRecord
+    from ....raft.accounts import Accounts
 
     accounts = Accounts()
     for record in backup.records:
@@ -178,14 +172,8 @@ def _accounts(backup: Backup) -> list[Row]:
     return sorted(rows, key=lambda row: (-row["bytes"], row["principal"]))
 
 
-def _plain(backup: Backup) -> list[dict[str, Any]]:
-    import msgspec
-
-    return [msgspec.to_builtins(record) for record in backup.records]
-
-
-def _ask_for_registry(cluster: Connection, stale: bool) -> RegistryText:
-    from ...runtime.registry_client import read_registry
+def _read_registry(cluster: Connection, stale: bool) -> RegistryText:
+    from ....runtime.registry_client import read_registry
 
     with activity("reading the registry"):
         return cluster.call(lambda client: read_registry(client, stale))
@@ -220,7 +208,7 @@ def export(
       mesos-actor registry export /var/backups/registry-$(date +%F).json
       mesos-actor registry export saved.json --work-dir /var/lib/mesos-actor
     """
-    from ...raft.backup import decode_backup, encode_backup
+    from ....raft.backup import decode_backup, encode_backup
 
     if work_dir and stale:
         raise typer.BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
@@ -228,7 +216,7 @@ def export(
         backup = _from_directory(Path(work_dir).expanduser().absolute())
         data = encode_backup(backup.records, backup.index, backup.term, backup.exported_us)
     else:
-        text = _ask_for_registry(cluster, stale)
+        text = _read_registry(cluster, stale)
         data, backup = text.data, decode_backup(text.data)
         if stale:
             note(f"warning: {_freshness(text)}: this may lack what was acknowledged since")
@@ -237,7 +225,7 @@ def export(
 
 
 def _from_directory(work_dir: Path) -> Backup:
-    from ...raft.offline import export_directory
+    from ....raft.offline import export_directory
 
     places = [work_dir / "master" / REGISTRY, work_dir / REGISTRY]
     there = [place for place in places if place.is_dir()]
@@ -262,7 +250,7 @@ def _from_directory(work_dir: Path) -> Backup:
 
 
 def _summary(backup: Backup) -> str:
-    from ...raft.backup import digest
+    from ....raft.backup import digest
 
     counts = {name: sum(type(r).__name__ == kind for r in backup.records) for kind, name, _ in TABLES}
     listed = ", ".join(f"{count} {name}" for name, count in counts.items())
@@ -317,15 +305,16 @@ def import_(
     Example, on each of three hosts:
       mesos-actor registry import saved.json --work-dir /srv/mesos-actor --masters 10.0.0.1,10.0.0.2,10.0.0.3
     """
-    from ...raft.backup import decode_backup
-    from ...raft.offline import import_directory
-    from ...runtime.config_values import refused
-    from ..daemon.config import load_config, own_hosts, own_master, part_of
+    from ....raft.backup import decode_backup
+    from ....raft.offline import import_directory
+    from ....runtime.config_values import refused
+    from ...daemon.config import load_config
+    from ...daemon.start_config import own_hosts, own_master, role_of
 
     options = {"masters": masters, "as": role_as, "port": port, "advertise": advertise, "config": config}
     settings = load_config({**options, "work_dir": work_dir})
     own = own_hosts(settings.masters)
-    part = part_of(settings, own)
+    part = role_of(settings, own)
     if part.role == "agent":
         listed = ", ".join(settings.masters)
         raise refused("masters", listed, "does not name this host", "run this on a master, with its --port or --as")
@@ -350,7 +339,7 @@ def import_(
 
 def _new_place(work_dir: Path, alone: bool) -> Path:
     """Return the path for a master's new registry. Raises ConfigError if it conflicts with existing state."""
-    from ...runtime.config_values import refused
+    from ....runtime.config_values import refused
 
     path = work_dir / REGISTRY if alone else work_dir / "master" / REGISTRY
     ours = path if alone else path.parent
@@ -367,7 +356,7 @@ def _new_place(work_dir: Path, alone: bool) -> Path:
 
 
 def _read(file: Path) -> bytes:
-    from ...protocol.messages.raft import MAX_BACKUP_BYTES
+    from ....protocol.messages.raft import MAX_BACKUP_BYTES
 
     try:
         if str(file) == "-":

@@ -1,0 +1,1 @@
+"""The commands with which operators start, secure and change a cluster."""

@@ -1,0 +1,181 @@
+"""The commands `start` and `init`."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from inspect import Parameter, Signature
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+SWITCH, NUMBER = "switch", "number"
+START_OPTIONS = {
+    "masters": ("HOST:PORT[,…]", "The cluster's masters. Without it: a cluster of this host alone."),
+    "as": (
+        "master|agent|both",
+        "What to be. Without it: a master when our own address is among the masters, else an agent.",
+    ),
+    "port": (NUMBER, "Where to listen; 0: any free port."),
+    "bind": ("HOST", "The local address to listen on."),
+    "advertise": ("HOST", "How others reach this host."),
+    "http": ("on|off", "Serve the HTTP APIs of Apache Mesos. Without it: off."),
+    "agent-http-port": ("PORT", "An agent's HTTP port. Without it: 5051, or any free one with --port 0."),
+    "hostname": ("", "The name people know this host by."),
+    "http-tls": ("on|optional|off", "TLS for HTTP, with tls.crt and tls.key of --key-dir. optional: plain HTTP too."),
+    "http-trust": (
+        "NAME=NETWORK[,…]",
+        "HTTP clients that connect from NETWORK without credentials are principal NAME. Every program there can then "
+        "run tasks.",
+    ),
+    "announce": (
+        "zk://HOSTS/PATH",
+        "Announce this master in ZooKeeper, for clients of Apache Mesos. For zk://USER:PASSWORD@HOSTS/PATH, give "
+        "file:///PATH of a file with the URL.",
+    ),
+    "otlp-endpoint": ("URL", "On a master: export a trace of each task to this OTLP/HTTP receiver."),
+    "work-dir": ("DIR", "Where state and sandboxes are kept."),
+    "resources": ("", "What the agent offers: 'cpus:4;mem:8GiB'. The rest is detected."),
+    "attributes": ("", "Facts about the host: 'rack:r1;os:debian'. region and zone are its fault domain."),
+    "isolation": (
+        "cgroups|process",
+        "What keeps tasks apart. cgroups: limits hold; process: nobody keeps them. Without it: cgroups, and an agent "
+        "whose host cannot says what is missing.",
+    ),
+    "cgroup-root": ("DIR", "The cgroup delegated to this agent. Without it: the one it is started in."),
+    "volume-roots": ("DIR[,…]", "What is in these may be a volume of containers."),
+    "docker-volumes": ("PRINCIPAL=VOLUME[,…]", "Let a principal's tasks mount a named Docker volume."),
+    "confine-all": (SWITCH, "Confine commands without a container of their own, too."),
+    "trust-clients": (SWITCH, "Without an access table, let clients' tasks read the keys."),
+    "container-subnet": (
+        "NETWORK",
+        "Where containers of network bridge have their addresses; without it 172.30.0.0/16. Each agent of a host "
+        "needs its own.",
+    ),
+    "disk-image": (
+        "SIZE",
+        "Let the kernel enforce disk limits: keep a new agent's directory in a file system image of this size, such "
+        "as 200GiB. Needs root.",
+    ),
+    "containerizers": ("NAME[,…]", "More kinds of containers, by their entry points' names."),
+    "config": ("FILE.toml", "Settings from a file."),
+    "key-dir": ("DIR", "The cluster's keys (mesos-actor init)."),
+    "initialize": (SWITCH, "The first start of a new cluster's master: makes its registry. Start each master so once."),
+    "replace": (
+        SWITCH,
+        "This master's disk is lost: join again under its name with an empty one, while all others run. With --as "
+        "agent: its records are lost or damaged; keep them aside, end its tasks, begin as a new agent.",
+    ),
+    "moved": (
+        SWITCH,
+        "The work directory was brought here from another machine or disk and is not used there any more: go on as "
+        "who it belongs to. Without it a copy is a new agent, and no master.",
+    ),
+    "insecure": (SWITCH, "No encryption and no authentication at all."),
+    "log-json": (SWITCH, "Logs as one JSON object a line."),
+    "log-level": ("debug|info|warning|error", "What to log."),
+    "ready-file": ("FILE", "Gets a JSON object with our address once we take part."),
+    "check": (SWITCH, "Start nothing: print the settings, and check keys, port, directory and isolation."),
+}
+"""Option of `start` -> (the name of its value in the help, SWITCH or NUMBER; its help). daemon/config.py reads them."""
+
+
+def register(app: typer.Typer) -> None:
+    """Add this module's commands."""
+    parameters = [_parameter(option, *described) for option, described in START_OPTIONS.items()]
+    vars(start)["__signature__"] = Signature(parameters)
+    for command in (start, init):
+        app.command()(command)
+
+
+def _parameter(option: str, value: str, text: str) -> Parameter:
+    kind = {SWITCH: bool, NUMBER: int | None}.get(value, str | None)
+    how = typer.Option(f"--{option}", metavar=None if value in (SWITCH, NUMBER, "") else value, help=text)
+    name = "role_as" if option == "as" else option.replace("-", "_")
+    return Parameter(
+        name, Parameter.KEYWORD_ONLY, default=False if kind is bool else None, annotation=Annotated[kind, how]
+    )
+
+
+def start(**options: Any) -> None:
+    """Start a master, an agent, or both on this host, in the foreground.
+
+    Every option can also be given as MESOS_ACTOR_… in the environment, or in the file that --config names.
+
+    \b
+    Examples:
+      mesos-actor start
+      mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --initialize
+      mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --resources 'cpus:8;mem:16GiB' --attributes rack:r1
+    """
+    from ...daemon.config import load_config
+    from ...daemon.start_config import own_hosts, own_master, role_of
+
+    check, ready_file = options.pop("check"), options.pop("ready_file")
+    given = {name: value for name, value in options.items() if value is not None and value is not False}
+    # Validate as much as possible here, where errors are printed as one line. Then exec the daemon, which frees the
+    # memory that the CLI uses.
+    checked = load_config(dict(given))
+    own = own_hosts(checked.masters)
+    part = role_of(checked, own)
+    if part.role != "agent":
+        own_master(checked, part, own)
+    if check:
+        from ..views.start_check import print_check
+
+        print_check(checked, part)
+        return
+    if ready_file is not None:
+        given["ready_file"] = str(Path(ready_file).absolute())
+        Path(ready_file).unlink(missing_ok=True)
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os.execv(sys.executable, [sys.executable, "-m", "mesos_actor.apps.daemon", json.dumps(given)])
+
+
+def init(
+    key_dir: Annotated[
+        str | None,
+        typer.Option(metavar="DIR", envvar="MESOS_ACTOR_KEY_DIR", help="Where to put the key."),
+    ] = None,
+    client: Annotated[
+        bool, typer.Option("--client", help="Make a key for a user who must not hold the cluster's own.")
+    ] = False,
+    http: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Make and print the HTTP secret of principal NAME.")
+    ] = None,
+    sasl: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Make and print NAME's secret for Mesos' native driver.")
+    ] = None,
+) -> None:
+    """Make the key of a new cluster; copy the directory to every master and agent.
+
+    With --client, a key for one user instead: put the printed line into authorized/NAME.pub on masters and agents, and
+    the cluster's cluster.pub beside client.key. Its tasks may run as any user until `access set` gives it rights.
+
+    With --http, a secret for HTTP clients instead, which replaces NAME's previous one: copy authorized/NAME.http to the
+    other masters and agents. The name `cluster` has an operator's rights.
+
+    With --sasl, the same for Mesos' native scheduler driver. authorized/NAME.sasl holds the secret itself.
+    """
+    from ....transport.security import create_client_key, create_cluster_key, load_keys, user_key_dir
+
+    directory = Path(key_dir).expanduser() if key_dir else user_key_dir()
+    if (principal := sasl if http is None else http) is not None:
+        if client or None not in (http, sasl):
+            raise typer.BadParameter("give either --http or --client or --sasl")
+        from ....features.gateway.shell.credentials import SASL_SUFFIX, SUFFIX, create_secret
+
+        keys = load_keys(directory)
+        authorized = keys.is_master and keys.authorized
+        if not authorized:
+            raise typer.BadParameter(f"{directory} holds a client's key; run this with the --key-dir of a master")
+        print(create_secret(authorized, principal, SASL_SUFFIX if http is None else SUFFIX))
+        return
+    if client:
+        print(create_client_key(directory))
+        return
+    create_cluster_key(directory)
+    print(f"a new cluster key is in {directory}; copy the directory to every master and agent, readable by you alone")

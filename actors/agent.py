@@ -25,7 +25,6 @@ from ..protocol.messages.agents import (
     ShutdownAgent,
 )
 from ..protocol.messages.base import Message
-from ..protocol.messages.capabilities import AGENT_CAPABILITIES
 from ..protocol.messages.containers import (
     CollectGarbage,
     ContainerFailed,
@@ -65,8 +64,7 @@ from .agent_parts.workload import Workload
 from .composition import Composition, Extensions, timer
 from .conditions import Conditions
 from .live_settings import apply_settings
-from .reservations.agent_resources import RESOURCES_KEY, AgentResources
-from .reservations.volume_sizes import VolumeSizes
+from .reservations.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .settings import AgentSettings
 from .sharing.oversubscription import Oversubscription
 
@@ -121,7 +119,7 @@ class Agent(Actor):
         )
         kills = self.tasks.kills
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
-        self.questions = ClientRequests(settings, self.workload)
+        self.questions = ClientRequests(self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
@@ -248,7 +246,6 @@ class Agent(Actor):
                 settings.isolation,
                 settings.isolation_warning,
                 settings.http_port,
-                capabilities=AGENT_CAPABILITIES,
                 unenforced=settings.unenforced,
             ),
             identity.registration,

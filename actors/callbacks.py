@@ -168,7 +168,7 @@ class CallbackActor(Actor):
 
     def call(self, ctx: Context, name: str, *args: Any) -> bool:
         """Run a callback, unless the run has ended. Returns False if it has ended, in or before the callback."""
-        if self.ended or self._silent():
+        if self.ended or self._is_stopping():
             return False
         author = self.author
         self.ctx, author._driver = ctx, self
@@ -192,17 +192,17 @@ class CallbackActor(Actor):
         self.author._over = True
         ctx.stop(reason)
 
-    def _depart(self, ctx: Context) -> None:
+    def _notify_peers(self, ctx: Context) -> None:
         """Notify peers that the run ends unfinished."""
 
-    def _stop_asked(self, ctx: Context, failover: bool) -> None:
+    def _on_stop_request(self, ctx: Context, failover: bool) -> None:
         """Handle the host's request to end the run."""
 
-    def _silent(self) -> bool:
+    def _is_stopping(self) -> bool:
         """Whether callbacks have stopped although the actor still has work to finish."""
         return False
 
-    def _own_timer(self, ctx: Context, name: str) -> None:
+    def _on_driver_timer(self, ctx: Context, name: str) -> None:
         """One of the driver's timers has fired."""
 
     # -- the actor --------------------------------------------------------------------------------------------------
@@ -224,7 +224,7 @@ class CallbackActor(Actor):
         if name.startswith(AUTHORS_TIMER):
             self.call(ctx, "on_timer", name.removeprefix(AUTHORS_TIMER))
         elif name != _POSTED_TIMER:
-            self._own_timer(ctx, name)
+            self._on_driver_timer(ctx, name)
         if self.author._posted:
             self._drain(ctx)
 
@@ -237,7 +237,7 @@ class CallbackActor(Actor):
 
     def on_stop(self, ctx: Context) -> None:
         if not self.ended:
-            self._depart(ctx)
+            self._notify_peers(ctx)
             self.ended = True
             self.author._over = True
 
@@ -249,7 +249,7 @@ class CallbackActor(Actor):
                 return
             value = posted.popleft()
             if isinstance(value, StopRequest):
-                self._stop_asked(ctx, value.failover)
+                self._on_stop_request(ctx, value.failover)
             elif not self.call(ctx, "on_posted", value):
                 posted.clear()
                 return

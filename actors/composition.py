@@ -34,55 +34,38 @@ Event = Literal["term_began", "term_ended", "agent_started", "recovered", "regis
 """
 
 
-def timer(name: str) -> Callable[[M], M]:
-    """Mark a method `(self, ctx, rest)` as the handler of the timer `name` or `name:<rest>`."""
-
+def _marker(attribute: str, value: object) -> Callable[[M], M]:
     def mark(method: M) -> M:
-        method.__timer__ = name.removesuffix(":")  # type: ignore[attr-defined]
+        setattr(method, attribute, value)
         return method
 
     return mark
+
+
+def timer(name: str) -> Callable[[M], M]:
+    """Mark a method `(self, ctx, rest)` as the handler of the timer `name` or `name:<rest>`."""
+    return _marker("__timer__", name.removesuffix(":"))
 
 
 def after_commit(*commands: type[Message]) -> Callable[[M], M]:
     """Mark a method `(self, ctx, operation, committed)` to run when one of these commands is committed."""
-
-    def mark(method: M) -> M:
-        method.__commits__ = commands  # type: ignore[attr-defined]
-        return method
-
-    return mark
+    return _marker("__commits__", commands)
 
 
 def after_refusal(*commands: type[Message]) -> Callable[[M], M]:
     """Mark a method `(self, ctx, operation, refused) -> bool` to run when the registry refuses one of these commands.
     It returns False if the requesters must still be notified."""
-
-    def mark(method: M) -> M:
-        method.__refusals__ = commands  # type: ignore[attr-defined]
-        return method
-
-    return mark
+    return _marker("__refusals__", commands)
 
 
 def recovers(record: type[Record]) -> Callable[[M], M]:
     """Mark a method `(self, ctx, record)` that a new leader calls for each registry record of this class."""
-
-    def mark(method: M) -> M:
-        method.__recovers__ = record  # type: ignore[attr-defined]
-        return method
-
-    return mark
+    return _marker("__recovers__", record)
 
 
 def on_event(event: Event) -> Callable[[M], M]:
     """Mark a method `(self, ctx, *arguments)` as a listener of `event`."""
-
-    def mark(method: M) -> M:
-        method.__event__ = event  # type: ignore[attr-defined]
-        return method
-
-    return mark
+    return _marker("__event__", event)
 
 
 def marked(kind: type) -> Iterator[tuple[str, Any]]:

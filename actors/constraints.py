@@ -17,14 +17,14 @@ other tasks run. This module only checks that the agent has its attribute; scori
 are compared as numbers: `2.0` is `2`. The handling of absent attributes follows Mesos' offer constraints
 (include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
 
-Regular expressions have RE2's syntax (actors/patterns.py).
+Regular expressions have RE2's syntax (actors/constraints.py).
 """
 
 from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 
 import msgspec
@@ -34,11 +34,15 @@ from ..protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
 from ..protocol.messages.values import Demand, Offer
 from ..protocol.resources import text as resource_text
 from ..protocol.resources.bundle import Attribute
-from .patterns import MAX_CACHED, MAX_PATTERN_CHARS, matcher
 
+MAX_PATTERN_CHARS = 256
+MAX_PROGRAM_SIZE = 300
+"""Limit on RE2's instructions, and so on its steps for each byte of text (Mesos: 100)."""
+MAX_MEMORY_BYTES = 16 << 10
+"""Limit on one compiled expression (Mesos: 4 KiB)."""
+MAX_CACHED = 1_000
 MAX_TEXT_CHARS = 1_000
 """Longer constraints are refused."""
-
 _COMPARISON = re.compile(r"([^=!~]*)(==|!=|=~|!~)\s*(.*)", re.DOTALL)
 _EXISTENCE = re.compile(r"(!?)\s*exists\s*\((.*)\)", re.DOTALL)
 _MARATHON = re.compile(r"([^:=!~]*):(UNIQUE|MAX_PER|GROUP_BY|CLUSTER|IS|LIKE|UNLIKE)(?::(.*))?", re.DOTALL)
@@ -49,9 +53,26 @@ _FIX = (
 )
 MAX_CONSTRAINTS = 100
 """Limit on the constraints of one spec."""
-
 Site = dict[str, str]
 """All that constraints can name of an agent: its attributes, `hostname`, `agent` and `isolation`."""
+
+
+@lru_cache(MAX_CACHED)
+def matcher(pattern: str) -> Callable[[str], bool]:
+    """Return a test of whether a whole text matches. Raises InvalidInput if `pattern` is invalid or too large."""
+    import re2  # most processes never need it
+
+    if len(pattern) > MAX_PATTERN_CHARS:
+        raise InvalidInput(f"pattern longer than {MAX_PATTERN_CHARS} characters")
+    options = re2.Options()
+    options.max_mem, options.log_errors, options.never_capture = MAX_MEMORY_BYTES, False, True
+    try:
+        compiled = re2.compile(pattern.encode(errors="replace"), options)
+    except re2.error as error:
+        raise InvalidInput(error.args[0].decode(errors="replace")) from None
+    if compiled.programsize > MAX_PROGRAM_SIZE:
+        raise InvalidInput(f"pattern too large: {compiled.programsize} instructions, at most {MAX_PROGRAM_SIZE}")
+    return lambda text: compiled.fullmatch(text.encode(errors="replace")) is not None
 
 
 def site_of(offer: Offer) -> Site:

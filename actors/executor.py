@@ -10,23 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Any, Protocol, Self, cast
+from typing import Any, Self, cast
 
 from msgspec.structs import replace
 
 from ..protocol.backoff import Backoff
 from ..protocol.errors import LocalError, PeerError
-from ..protocol.ids import (
-    Address,
-    AgentId,
-    ContainerId,
-    ExecutorId,
-    FrameworkId,
-    Node,
-    TaskId,
-    UpdateId,
-    node_of,
-)
+from ..protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId, UpdateId, node_of
 from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_STATUS_BYTES
 from ..protocol.messages.executors import (
@@ -66,14 +56,6 @@ MAX_UNACKNOWLEDGED = 100_000
 """Limit on unacknowledged updates; beyond it `update` raises LocalError."""
 MAX_REGISTRATION_BYTES = 4 << 20
 """Limit on the update data in a registration; the remaining updates follow as separate messages."""
-
-
-class ExecutorActions(Protocol):
-    """The actions that the driver provides to an executor."""
-
-    def update(self, status: Status) -> None: ...
-    def message(self, data: bytes) -> None: ...
-    def stop(self) -> None: ...
 
 
 class Executor(Callbacks):
@@ -156,8 +138,8 @@ class Executor(Callbacks):
         """End the process once the agent has persisted all updates, or after a short timeout. No callbacks follow."""
         self._running().stop()
 
-    def _running(self) -> ExecutorActions:
-        return cast(ExecutorActions, self._acting())
+    def _running(self) -> ExecutorActor:
+        return cast(ExecutorActor, self._acting())
 
 
 class ExecutorActor(CallbackActor):
@@ -224,13 +206,13 @@ class ExecutorActor(CallbackActor):
         ctx.cancel_timer("give-up")
         self.author.agent_id, self.author.data = message.agent_id, message.executor.data
         self._retries_us.reset()
-        if again or self._silent() or self.call(ctx, "on_registered"):
+        if again or self._is_stopping() or self.call(ctx, "on_registered"):
             self._repeat(ctx)
 
     @handles(ReconcileExecutor, sender=Sender.AGENT)
     def on_reconcile(self, ctx: Context, sender: Address, message: ReconcileExecutor) -> None:
         """The agent is missing an update: report our state, so that it resends the orders that we missed."""
-        if not self._silent():
+        if not self._is_stopping():
             self._register(ctx)
 
     def _link_lost(self, ctx: Context, node: Node) -> None:
@@ -256,7 +238,7 @@ class ExecutorActor(CallbackActor):
         Tasks that arrive before the first `ExecutorRegistered` are ignored, because the author does not know its `data`
         yet. The agent delivers them again with its answer to the next registration.
         """
-        if self._silent() or not self._has_registered:
+        if self._is_stopping() or not self._has_registered:
             return
         for task in message.tasks:
             if task.task_id in self.tasks or task.task_id in self.unheard:
@@ -264,7 +246,7 @@ class ExecutorActor(CallbackActor):
             self.unheard[task.task_id] = None
             if len(self.tasks) >= MAX_TASKS:
                 text = f"the executor has {MAX_TASKS} tasks already"
-                self._tell(ctx, Status(task.task_id, TaskState.FAILED, Source.EXECUTOR, message=text))
+                self._send_update(ctx, Status(task.task_id, TaskState.FAILED, Source.EXECUTOR, message=text))
                 continue
             self.tasks[task.task_id] = task
             if not self.call(ctx, "on_launch", task):
@@ -290,7 +272,7 @@ class ExecutorActor(CallbackActor):
         self._shut_down(ctx, max(0, message.grace_ms))
 
     def _shut_down(self, ctx: Context, grace_ms: int) -> None:
-        if self._shutting_down or self._silent():
+        if self._shutting_down or self._is_stopping():
             return
         self._shutting_down = True
         usable_ms = grace_ms * GRACE_PERMILLE // 1000
@@ -305,7 +287,7 @@ class ExecutorActor(CallbackActor):
 
     def update(self, status: Status) -> None:
         """See `Executor.update`."""
-        self._going_on()
+        self._check_running()
         if status.task_id not in self.tasks:
             raise LocalError(f"update: task {status.task_id!r} is not here, or a terminal state was reported already")
         if status.state not in TELLABLE:
@@ -317,9 +299,9 @@ class ExecutorActor(CallbackActor):
             )
         if len(self.unacknowledged) >= MAX_UNACKNOWLEDGED:
             raise LocalError(f"update: {MAX_UNACKNOWLEDGED} updates wait for the agent already")
-        self._tell(self.ctx, status)
+        self._send_update(self.ctx, status)
 
-    def _tell(self, ctx: Context, status: Status) -> None:
+    def _send_update(self, ctx: Context, status: Status) -> None:
         """Assign an id to the update, store it and send it."""
         self._updates += 1
         name = UpdateId(f"{self.container_id}:e{self._updates}")
@@ -365,14 +347,14 @@ class ExecutorActor(CallbackActor):
 
     def message(self, data: bytes) -> None:
         """See `Executor.message`."""
-        self._going_on()
+        self._check_running()
         author = self.author
         if self.connected:
             self.ctx.send(self.agent, FromExecutor(author.framework_id, author.agent_id, author.executor_id, data))
 
     def stop(self) -> None:
         """See `Executor.stop`."""
-        self._going_on()
+        self._check_running()
         self._stop(self.ctx)
 
     def _stop(self, ctx: Context) -> None:
@@ -382,7 +364,7 @@ class ExecutorActor(CallbackActor):
         else:
             self._end(ctx, "stopped")
 
-    def _own_timer(self, ctx: Context, name: str) -> None:
+    def _on_driver_timer(self, ctx: Context, name: str) -> None:
         if name == "register" and not self.connected:
             self._register(ctx)
         elif name == "repeat":
@@ -395,14 +377,14 @@ class ExecutorActor(CallbackActor):
         elif name == "linger":
             self._end(ctx, f"stopped; {len(self.unacknowledged)} updates were not kept")
 
-    def _stop_asked(self, ctx: Context, failover: bool) -> None:
+    def _on_stop_request(self, ctx: Context, failover: bool) -> None:
         self._shut_down(ctx, LONELY_GRACE_MS)
 
-    def _going_on(self) -> None:
+    def _check_running(self) -> None:
         if self.ended or self.stopping:
             raise LocalError("the executor was stopped; nothing can be asked for after stop()")
 
-    def _silent(self) -> bool:
+    def _is_stopping(self) -> bool:
         return self.stopping
 
     def _from_agent(self, ctx: Context, sender: Address, _message: Message) -> Address | None:

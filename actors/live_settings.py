@@ -37,7 +37,6 @@ LIVE = {
         "offer_timeout_ms",
         "ping_interval_ms",
         "preemption_max_grace_ms",
-        "proposal_deadline_ms",
         "quarantine_failures",
         "quarantine_ms",
         "quota_recovery_timeout_ms",
@@ -54,13 +53,11 @@ LIVE = {
         "max_executors",
         "max_queued_tasks",
         "max_tasks",
-        "oversubscription_interval_ms",
         "oversubscription_permille",
         "registration_backoff_max_ms",
         "registration_backoff_ms",
         "update_retry_max_ms",
         "update_retry_ms",
-        "usage_interval_ms",
     ),
 }
 """Actor -> the fields of its settings that it applies while it runs."""

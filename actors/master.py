@@ -21,7 +21,7 @@ from ..protocol.messages.reload import ApplySettings, KeysChanged
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import id_key
 from ..protocol.senders import Sender
-from .access.audit_relay import AuditRelay
+from .access.auditor import AuditRelay
 from .access.secret_store import ClusterKeys
 from .actor import SECOND_US, Actor, Context, handles
 from .allocator.interface import Allocator
@@ -29,10 +29,9 @@ from .composition import marked
 from .live_settings import apply_settings
 from .master_parts.leader_term import PARTS, LeaderTerm
 from .master_parts.registry_client import REGISTRY
-from .master_parts.replies import Replies
 from .master_parts.tables.cluster_state import ClusterState
 from .master_parts.tables.offer_table import OfferTable
-from .master_parts.tables.term_facts import TermFacts
+from .master_parts.tables.term_tables import Replies, TermFacts
 from .settings import MasterSettings
 
 ASK_REGISTRY_US = SECOND_US

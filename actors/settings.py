@@ -76,8 +76,6 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Limit on remembered ended tasks, and separately on unreachable ones (Mesos: --max_completed_tasks_per_framework,
     1,000)."""
     max_pending_operations: int = 10_000
-    proposal_deadline_ms: int = 20_000
-    """Timeout of a registry write, after which its outcome is `unknown` (Mesos: --registry_store_timeout, 20 s)."""
     disk_low_bytes: int = 256 << 20
     """Minimum free space on the work directory's file system (on a small one, a twentieth of its size). Below it, a
     master admits no new agents or frameworks and transfers leadership. The condition clears at twice this value."""
@@ -151,10 +149,6 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     oversubscription_permille: int = 0
     """The share of its cpus and mem up to which the agent lends unused resources to revocable tasks, such as 800. Above
     this real usage it preempts them. 0: nothing is lent."""
-    oversubscription_interval_ms: int = 2_000
-    """Interval of the measurements for that (Mesos: --oversubscribed_resources_interval, 15 s)."""
-    usage_interval_ms: int = 1_000
-    """Maximum age of a cached resource usage measurement (Mesos: 15 s)."""
 
     @property
     def http_port(self) -> int:

@@ -33,7 +33,7 @@ from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.runtime.local_processes import read_process
 from mesos_actor.runtime.session import running
-from mesos_actor.simulation.cluster.http_scheduler import task_info
+from mesos_actor.simulation.cluster.gateways import task_info
 
 ROOT = Path(__file__).resolve().parents[1]
 SCHEDULER = "/api/v1/scheduler"

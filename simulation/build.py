@@ -11,29 +11,16 @@ from ..actors.settings import MasterSettings
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
 from . import recording
-from .checks.access import ACCESS
-from .checks.accounting import UsageIsCountedOnce
+from .checks.access import ACCESS, INTRUSION, SandboxesArePrivate
 from .checks.agent_api import AGENT_API
 from .checks.base import STANDARD, ClusterInvariant, Watch
-from .checks.batches import BATCHES
-from .checks.commands import COMMANDS
-from .checks.endpoints import SignalledAfterTheDelay
-from .checks.health import HealthFollowsProbes
-from .checks.history import HISTORY
-from .checks.hosts import CordonsAreRespected
-from .checks.intruder import INTRUSION, SandboxesArePrivate
-from .checks.jobs import JOBS
-from .checks.lending import LENDING
-from .checks.machines import MACHINES
+from .checks.history import HISTORY, UsageIsCountedOnce
+from .checks.hosts import MACHINES, CordonsAreRespected, QuarantineNeedsEvidence
+from .checks.jobs import BATCHES, COMMANDS, JOBS, SERVICES, CopiesKeepTheirDistance, SignalledAfterTheDelay
 from .checks.orders import ORDERS
-from .checks.placement import CopiesKeepTheirDistance
-from .checks.quarantine import QuarantineNeedsEvidence
 from .checks.registry import REGISTRY
-from .checks.services import SERVICES
-from .checks.sharing import SHARING
-from .checks.task_groups import GroupsShareTheirFate
-from .checks.task_queues import QueuedTasksTakeTurns
-from .checks.tasks import TASKS
+from .checks.sharing import LENDING, SHARING
+from .checks.tasks import TASKS, GroupsShareTheirFate, HealthFollowsProbes, QueuedTasksTakeTurns
 from .checks.user_actors import ActorInvariants
 from .checks.volumes import VOLUMES
 from .cluster.agents import Runs

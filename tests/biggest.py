@@ -77,6 +77,8 @@ class Biggest:
                 return b""
             case inspect.EnumType(cls):
                 return next(iter(cls))
+            case inspect.LiteralType(values):
+                return values[0]
             case inspect.UnionType(types):
                 return None if any(isinstance(t, inspect.NoneType) for t in types) else self.sample(types[0].cls)  # type: ignore[attr-defined]
             case inspect.BoolType():

@@ -8,26 +8,25 @@ among the leader's outgoing messages by its operation id, so handlers need no co
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
+from collections import Counter, deque
 from itertools import islice
 
 from msgspec.structs import replace
 
 from ...protocol.access import NOTHING
 from ...protocol.audit import OK, ROUTINE_VERBS, shortened
-from ...protocol.ids import Address, OperationId
+from ...protocol.ids import Address, Node, OperationId
 from ...protocol.messages.access import AuditLine, ContainersEntered, OrderServed
 from ...protocol.messages.base import Message
 from ...protocol.messages.registry import AppendAudit, AuditRecord, Committed, ProposalRefused
 from ...protocol.messages.scheduler import OperationResult, Refused, Subscribed
-from ...protocol.ownership import TRUSTED
+from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..master_parts.proposals import Operation, Request
-from ..master_parts.registry_client import RegistryClient
+from ..master_parts.registry_client import Operation, RegistryClient, Request
 from ..master_parts.tables.entries import AgentEntry
-from ..master_parts.tables.term_tables import TermTables
+from ..master_parts.tables.term_tables import TermPart, TermTables
 from ..settings import MasterSettings
 
 MAX_OPEN = 10_000
@@ -39,15 +38,17 @@ MAX_OPERATOR_WRITES = 16
 """Writes in flight for an authorized operator. Other principals have one, so a flood is written in batches."""
 RETRY_US = 10 * SECOND_US
 """Delay after a refused write: the disk is full, or a master runs an older release."""
+MAX_HELD = 100
+"""Orders that wait for a leader; the oldest is dropped."""
 
 
-class Auditor:
+class Auditor(TermPart):
     """Creates the lines and replicates them. No order waits for its line."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+        super().__init__(tables)
         self.log = tables.cluster.audit
         self._access = tables.cluster.access
-        self.timers = tables.timers
         self.registry = registry
         self._term = tables.term.number
         self._is_replicated = tables.settings.event_write_delay_ms > 0
@@ -171,3 +172,26 @@ def _answered(line: AuditLine, answer: OperationResult | Refused | Subscribed) -
         return replace(line, answer=shortened(f"{answer.reason}: {answer.text}"))
     job = f" framework_id={answer.data.decode()}" if line.order.startswith("SubmitJob ") else ""
     return replace(line, order=shortened(line.order + job), answer=OK)
+
+
+class AuditRelay:
+    """A part of every master. It outlives terms, because a transfer of leadership is answered between two."""
+
+    def __init__(self) -> None:
+        self._held: deque[OrderServed] = deque(maxlen=MAX_HELD)
+
+    def take(self, ctx: Context, order: OrderServed, auditor: Auditor | None, leader: Address) -> None:
+        """Record, forward or hold `order`. One from another master waits for the next leader, so it cannot circle."""
+        is_own = ctx.principal == LOCAL
+        if is_own:
+            order = replace(order, source=ctx.origin_of(Node(order.source)) or order.source)
+        self._held.append(order)
+        self.flush(ctx, auditor, leader if is_own else Address(""))
+
+    def flush(self, ctx: Context, auditor: Auditor | None, leader: Address) -> None:
+        """Give the held orders to `auditor` if this master leads, or else to `leader` if that is known."""
+        while self._held and (auditor is not None or leader):
+            if auditor is not None:
+                auditor.record(ctx, self._held.popleft())
+            else:
+                ctx.send(leader, self._held.popleft())

@@ -19,9 +19,8 @@ from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
-from ..master_parts.proposals import Operation
-from ..master_parts.registry_client import RegistryClient, request_of
-from ..master_parts.tables.term_tables import TermTables
+from ..master_parts.registry_client import Operation, RegistryClient, request_of
+from ..master_parts.tables.term_tables import TermPart, TermTables
 from .auditor import Auditor
 
 MAX_PUSHED_BYTES = 16 << 20
@@ -54,14 +53,12 @@ def is_control(instruction: Instruct) -> bool:
     return verb is not None and verb.do in CONTROL_VERBS
 
 
-class Authorizer:
+class Authorizer(TermPart):
     """Keeps `cluster.access` equal to the registry's table. `operator` and `owner` are the guards of all orders."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient, auditor: Auditor) -> None:
-        self.term = tables.term
-        self.cluster = tables.cluster
+        super().__init__(tables)
         self.access = tables.cluster.access
-        self.replies = tables.replies
         self.registry = registry
         self.auditor = auditor
         self.dispatch: Callable[[Context, Address, Message], None]

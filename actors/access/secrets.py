@@ -9,9 +9,8 @@ from ...protocol.senders import Sender
 from ...protocol.validation.secrets import secrets_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..master_parts.proposals import Operation
-from ..master_parts.registry_client import RegistryClient, request_of
-from ..master_parts.tables.term_tables import TermTables
+from ..master_parts.registry_client import Operation, RegistryClient, request_of
+from ..master_parts.tables.term_tables import TermPart, TermTables
 
 MAX_PENDING = 32
 """Writes of one principal that wait for the registry. Each holds a value."""
@@ -19,14 +18,13 @@ RETRY_US = 10 * SECOND_US
 """Delay after a write that failed."""
 
 
-class Secrets:
+class Secrets(TermPart):
     """Keeps `cluster.secrets` equal to the registry's records."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+        super().__init__(tables)
         self.store = tables.cluster.secrets
         self.access = tables.cluster.access
-        self.replies = tables.replies
-        self.timers = tables.timers
         self.registry = registry
         #: The secrets that may be encrypted with the previous key.
         self._unchecked: list[str] = []

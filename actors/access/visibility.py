@@ -1,20 +1,26 @@
-"""Filters query results by what the asking principal may see.
+"""Filters query results and the feed of changes by what the asking principal may see.
 
-The filter looks at the fields `framework_id` and `role` of each row, and of the objects in its lists. So a new query
-needs no code of its own if its rows name their framework or role, and its texts name no other.
+The filter of queries looks at the fields `framework_id` and `role` of each row, and of the objects in its lists. So a
+new query needs no code of its own if its rows name their framework or role, and its texts name no other.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from functools import cached_property
+from functools import cached_property, partial
 from operator import attrgetter
 from typing import Any
 
-from ...protocol.access import DEFAULT_ROLE
-from ...protocol.ids import FrameworkId
+from msgspec.structs import replace
+
+from ...protocol.access import DEFAULT_ROLE, Access
+from ...protocol.ids import AgentId, FrameworkId
+from ...protocol.messages.access import AccessRule, AccessTable
 from ...protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
 from ...protocol.messages.registry import FrameworkRecord
+from ...protocol.messages.watching import AgentRow, Changes, UsageRow
+from ...protocol.resources.bundle import Resources
+from ...protocol.resources.operations import redacted
 from ..master_parts.tables.cluster_state import ClusterState
 from ..master_parts.tables.entries import FrameworkEntry
 
@@ -89,3 +95,57 @@ class Viewer:
     def _items(self, items: list[Any]) -> list[Any]:
         shown = (self.visible(item) if isinstance(item, dict) else item for item in items)
         return [item for item in shown if item is not None]
+
+
+def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: set[FrameworkId]) -> Changes:
+    """Return `changes` without others' access rules, command lines, and what `principal` may not see.
+
+    A principal that does not see everything gets the total usage of each host that has changed, because a full host
+    would otherwise look free. Its frameworks are added to `shown`, which decides whose removal it is told of: by then
+    the framework's record may be gone.
+    """
+    access, viewer = cluster.access, Viewer(cluster, principal)
+    own = replace(
+        changes,
+        master=changes.master and replace(changes.master, access=_own_table(access, principal)),
+        roles=tuple(one for one in changes.roles if access.may_see_role(principal, one.role)),
+        agents=tuple(restricted_agent(access, replace(one, answers=()), principal) for one in changes.agents),
+        frameworks=tuple(one for one in changes.frameworks if viewer.sees(one.framework_id)),
+        executors=tuple(replace(one, command="") for one in changes.executors if viewer.sees(one.framework_id)),
+        tasks=tuple(one for one in changes.tasks if viewer.sees(one.framework_id)),
+    )
+    if viewer.sees_all:
+        return own
+    shown.update((one.framework_id for one in own.frameworks), (one.framework_id for one in own.executors))
+    hosts = {one.agent_id for one in changes.agents} | {one.agent_id for one in changes.tasks}
+    hosts |= {one.agent_id for one in changes.executors} | {key[0] for key in changes.no_executors}
+    cluster.flush()  # until then, the usage includes what has ended in this turn
+    return replace(
+        own,
+        offers=(),  # the id of an ended offer does not say whose it was, and the page shows none
+        no_offers=(),
+        no_frameworks=tuple(one for one in changes.no_frameworks if one in shown),
+        no_executors=tuple(key for key in changes.no_executors if key[1] in shown),
+        usage=tuple(_usage(cluster, agent_id) for agent_id in sorted(hosts)),
+    )
+
+
+def restricted_agent(access: Access, row: AgentRow, principal: str) -> AgentRow:
+    """Return `row` without the volumes and labels of roles that the principal may not see, and others' operations."""
+    if row.resource_state is None:
+        return row
+    total = redacted(row.total, partial(access.may_see_role, principal))
+    own = tuple(one for one in row.resource_state.finished if one.principal == principal)
+    return replace(row, resource_state=replace(row.resource_state, total=total, finished=own))
+
+
+def _own_table(access: Access, principal: str) -> AccessTable:
+    return AccessTable((AccessRule(principal, rights=access.grant(principal).rights),), access.enforced)
+
+
+def _usage(cluster: ClusterState, agent_id: AgentId) -> UsageRow:
+    agent = cluster.agents.get(agent_id)
+    if agent is None:
+        return UsageRow(agent_id)
+    used = cluster.in_use(agent).without_details()  # a volume's id names its service
+    return UsageRow(agent_id, Resources(tuple(entry for entry in used if entry.scalar)), len(agent.tasks))

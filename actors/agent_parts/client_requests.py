@@ -27,7 +27,6 @@ from ...protocol.messages.values import FrameworkInfo
 from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
-from ..settings import AgentSettings
 from .launches import CONTAINERIZER
 from .workload import TaskRun, Workload
 
@@ -36,6 +35,8 @@ MAX_WAITING = 1_000
 """Limit on pending requests; further ones are refused as `full`. A client gets half of what others leave."""
 DEADLINE_US = 10_000_000
 """Timeout for a port's reply; after it, the request is dropped to make room for others."""
+USAGE_MAX_AGE_US = 1_000_000
+"""A measurement of the containers is reused for this long (Mesos: 15 s)."""
 MAX_READ_BYTES = 256 * 1024
 """Limit on the file data in one reply."""
 
@@ -116,17 +117,13 @@ class _Waiting(msgspec.Struct, frozen=True):
 class ClientRequests:
     """Pending requests, oldest first, and the latest usage measurement."""
 
-    def __init__(self, settings: AgentSettings, workload: Workload) -> None:
+    def __init__(self, workload: Workload) -> None:
         self._workload = workload
-        self._usage_max_age_us = settings.usage_interval_ms * 1_000
         self._waiting: dict[OperationId, _Waiting] = {}
         self._on_usage: list[tuple[Principal, OnUsage]] = []
         self._number = 0
         self._usages: dict[ContainerId, Usage] = {}
         self._measured_us: int | None = None
-
-    def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
-        self._usage_max_age_us = settings.usage_interval_ms * 1_000
 
     def _await(self, ctx: Context, asker: Address, question: Question) -> OperationId | None:
         """Return an internal id for the request. If too many are pending, refuse the request and return None."""
@@ -207,7 +204,7 @@ class ClientRequests:
         elif message.what != "usage":
             text = f"what: '{message.what}' is not known to an agent; ask for 'usage' or 'completed'"
             self._refuse(ctx, sender, message, "invalid", text)
-        elif self._measured_us is not None and ctx.now_us - self._measured_us <= self._usage_max_age_us:
+        elif self._measured_us is not None and ctx.now_us - self._measured_us <= USAGE_MAX_AGE_US:
             self._answer(ctx, sender, ctx.principal, message, self._usage_rows())
         else:
             name = self._await(ctx, sender, message)

@@ -6,19 +6,22 @@ making such an offer copies nothing.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from operator import add, sub
 from typing import TypeAlias
 
+import msgspec
+from msgspec.structs import replace
+
 from ...protocol.errors import InternalError
 from ...protocol.ids import AgentId
-from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.resources.bundle import Attributes, Resource, Resources
 from ...protocol.resources.bundle import total as sum_of
 from ...protocol.resources.details import REVOCABLE
 from .nodes import RoleMember
 from .vectors import Kinds, Vector
 
 Bundle: TypeAlias = tuple[Resources, Vector]
-
 NOTHING = Resources()
 
 
@@ -130,7 +133,7 @@ class AgentPool:
             self.version += 1
         else:
             self.is_short = True
-            self._reckon()
+            self._recompute_free()
         return vector
 
     def give_back(self, client: RoleMember, resources: Resources) -> Vector:
@@ -150,14 +153,14 @@ class AgentPool:
             rest = tuple(map(sub, held[1], vector))
             if min(rest) < 0 or not (self.is_short or held[0].contains(resources)):
                 raise self._never_given(client, resources, held[0])
-            left = without(held[0], resources)
+            left = held[0].without(resources)
             if left or any(rest):
                 self.taken[client] = (left, rest)
             else:
                 del self.taken[client]
                 client.holds -= 1
         if self.is_short or not self.taken:
-            self._reckon()
+            self._recompute_free()
         else:
             self.free = self.free + resources
             self.free_vector = tuple(map(add, self.free_vector, vector))
@@ -169,7 +172,7 @@ class AgentPool:
         taken, self.taken = self.taken, {}
         for client in taken:
             client.holds -= 1
-        self._reckon()
+        self._recompute_free()
         return taken
 
     def resize(self, total: Resources, attributes: Attributes) -> None:
@@ -180,7 +183,7 @@ class AgentPool:
         self.remeasure()
         if self.taken and not self.is_short:
             self.is_short = not total.contains(sum_of(resources for resources, _ in self.taken.values()))
-        self._reckon()
+        self._recompute_free()
 
     def remeasure(self) -> None:
         """Rebuild all vectors, after new scalar kinds appeared or the total changed."""
@@ -203,23 +206,77 @@ class AgentPool:
             f"where it holds {held or 'nothing'}"
         )
 
-    def _reckon(self) -> None:
+    def _recompute_free(self) -> None:
         """Recompute the free resources from `total` and `taken`."""
         self.version += 1
         if self.taken:
             left = self.total
             for resources, _ in self.taken.values():
-                left = without(left, resources)
+                left = left.without(resources)
             self.free, self.free_vector = left, self._kinds.vector(left)
         else:
             self.is_short = False
             self.free, self.free_vector = self.total, self.total_vector
 
 
-def without(left: Resources, gone: Resources) -> Resources:
-    """`left` minus `gone`, ignoring the parts of `gone` that are not in `left`."""
-    return left.without(gone)
-
-
 def _is_plain(total: Resources) -> bool:
     return all(entry.role == "*" for entry in total.entries)
+
+
+# Claims, and the cutting of offers.
+#
+# A **claim** keeps resources of one agent for one client as they become free. The master makes claims when it preempts
+# tasks, and for a framework that has waited too long (sharing/preemption.py).
+
+
+class Claim(msgspec.Struct, eq=False):
+    """Resources that are kept for `client` on one agent, until it has launched tasks on them."""
+
+    client: RoleMember
+    vector: Vector
+    is_weak: bool
+    """Whether it yields to roles that are below their guarantee."""
+
+    def binds(self, client: RoleMember) -> bool:
+        """Whether the claimed resources are kept from `client`."""
+        if client is self.client:
+            return False
+        return not (self.is_weak and client.account is not None and any(one.is_owed() for one in client.account.chain))
+
+    def beside(self, pool: AgentPool, bundle: Bundle, kinds: Kinds) -> Bundle:
+        """The part of `bundle` that leaves the claim's client its part of the free resources that it may use. Other
+        roles' reservations serve no claim, and so are neither counted nor cut."""
+        spare = tuple(map(sub, pool.offerable(self.client)[1], self.vector))
+        if pool.is_plain and not bundle[0].has_details:
+            return trimmed(bundle, spare, kinds)
+        common = tuple(entry for entry in bundle[0].entries if entry.role in self.client.scopes)
+        uncut = kinds.vector(Resources(tuple(entry for entry in common if not entry.is_general)))
+        amounts = _amounts(common, tuple(map(sub, spare, uncut)), kinds)
+        is_whole = all(amount == entry.scalar for entry, amount in amounts.items())
+        return bundle if is_whole else with_amounts(bundle[0], amounts, kinds)
+
+
+def trimmed(bundle: Bundle, most: Sequence[int], kinds: Kinds) -> Bundle:
+    """`bundle` with at most `most` of each scalar kind. Reserved resources are kept before unreserved ones, and
+    volumes and additional disks are kept whole."""
+    resources, vector = bundle
+    if all(amount <= bound for amount, bound in zip(vector, most, strict=True)):
+        return bundle
+    return with_amounts(resources, _amounts(resources.entries, most, kinds), kinds)
+
+
+def _amounts(entries: Sequence[Resource], most: Sequence[int], kinds: Kinds) -> dict[Resource, int]:
+    """How much of each divisible entry fits in `most`, reserved ones first."""
+    left, kept = [max(0, bound) for bound in most], {}
+    for entry in sorted(entries, key=lambda entry: entry.role == "*"):
+        if entry.is_general and (place := kinds.place_of(entry)) is not None:
+            kept[entry] = min(entry.scalar, left[place])
+            left[place] -= kept[entry]
+    return kept
+
+
+def with_amounts(resources: Resources, amounts: dict[Resource, int], kinds: Kinds) -> Bundle:
+    """`resources` with these entries reduced to these amounts."""
+    entries = (replace(one, scalar=amounts[one]) if one in amounts else one for one in resources.entries)
+    cut = Resources(tuple(one for one in entries if one.scalar or one.ranges or one.items))
+    return cut, kinds.vector(cut)

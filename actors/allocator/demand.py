@@ -6,7 +6,7 @@ Only the scalars of a shape count, regardless of their role. Revocable ones are 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -19,6 +19,12 @@ MAX_SHAPES_PER_ROLE = 100
 """Limit on shapes per framework and role; further ones are ignored."""
 WORK_PER_DEMAND, WORK_PER_PATTERN = 2, 20
 """The cost of checking an agent against a demand, and against a regular expression. Other constraints cost 1."""
+NOWHERE = 1 << 200
+"""More than any agent has."""
+WORK_PER_BATCH = 40_000
+"""The work of one payer's checks between two batch allocations, or for one explanation. A unit is about 1 us."""
+Unmet = Callable[[Demand, AgentId], str | None]
+"""Returns the constraint of a demand that an agent does not meet, with the agent's value; or None."""
 
 
 def is_pattern(constraint: str) -> bool:
@@ -46,7 +52,7 @@ class Wanted:
         self.constraint_work = sum(WORK_PER_PATTERN if is_pattern(text) else 1 for text in texts)
         """The cost of all constraints for one agent."""
         self.check_work = 0
-        """The cost of checking one agent against all constraints (suitability.py); 0 if a demand has none."""
+        """The cost of checking one agent against all constraints (`Suitability`); 0 if a demand has none."""
         if all(demand.constraints for demand in self.demands):
             self.check_work = WORK_PER_DEMAND * len(self.demands) + self.constraint_work
         self._missing = [demand.count for demand in self.demands]
@@ -153,5 +159,31 @@ class Wanted:
             self._shapes.append(known if len(known) == len(amounts) else ((0, NOWHERE),))
 
 
-NOWHERE = 1 << 200
-"""More than any agent has."""
+# Keeps from a framework the agents that the constraints of its declared demand exclude.
+#
+# A demand of one task is offered one agent at a time. Without this check, a task for a certain host would be offered
+# random agents, one per round trip, and the first would return after their filters ran out.
+
+
+class Suitability:
+    """Checks agents until its work is used up. After that none is excluded, and frameworks decline instead.
+    A `Wanted.payer` may do `work`, and each further one half as much as the last, so none can use up the others'."""
+
+    def __init__(self, unmet: Unmet) -> None:
+        self.unmet = unmet
+        self.renew(WORK_PER_BATCH)
+
+    def renew(self, work: int) -> None:
+        """Begin a new period."""
+        self._left = 2 * work
+        self._spent: Counter[str] = Counter()
+
+    def exclusion(self, wanted: Wanted | None, agent: AgentId) -> str | None:
+        """Return why the agent suits none of the demands, or None. Demands that seem met count too: launches are
+        deducted by their size alone, and so perhaps from the wrong demand."""
+        if wanted is None or not 0 < wanted.check_work <= self._left - self._spent[wanted.payer]:
+            return None
+        self._left -= wanted.check_work
+        self._spent[wanted.payer] += wanted.check_work
+        reasons = [self.unmet(demand, agent) for demand in wanted.demands]
+        return reasons[0] if all(reasons) else None

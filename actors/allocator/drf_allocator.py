@@ -4,100 +4,293 @@ It follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with three diffe
 Freed resources are offered at once, not at the next batch. A framework may declare its demand: it then gets offers that
 fit, on no more agents than needed, and cannot starve. Unanswered offers can be limited.
 
-This module is the interface; the state is in state.py, an allocation run in run.py, the ordering in role_tree.py.
+This module has the interface, the reasons for `why` and the self-check. The state is in state.py, an allocation run
+in run.py, the ordering in role_tree.py.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Mapping, Sequence
-from operator import sub
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from operator import add, sub
 
 from ...protocol.errors import InternalError
 from ...protocol.ids import AgentId, FrameworkId, Role
 from ...protocol.messages.values import Demand
 from ...protocol.resources.bundle import Attributes, Resources
-from . import report as allocator_report
+from ...protocol.resources.bundle import total as sum_of
 from . import run
 from .agent_pool import AgentPool
-from .demand import Wanted
-from .gangs import VISITS_PER_BATCH, end_pauses
+from .demand import WORK_PER_BATCH, Suitability, Wanted
 from .interface import Allocation, Refusal
-from .nodes import FrameworkState, RoleMember
-from .policy import Policy
-from .state import AllocatorState
-from .suitability import WORK_PER_BATCH
+from .nodes import FrameworkState, Group, RoleMember, RoleNode
+from .quota_book import QuotaBook
+from .quota_rules import idle_charges, quota_text
+from .role_tree import RoleTree
+from .run import VISITS_PER_BATCH, end_pauses
+from .state import AllocatorState, Policy
+from .vectors import Vector
 
-MIN_ALLOCATABLE_MILLICPUS = 10
-MIN_ALLOCATABLE_MEM_MILLI = 32_000
-"""An offer holds at least 0.01 cpus or 32 MB (Mesos: --min_allocatable_resources, cpus:0.01|mem:32)."""
+_GENERAL = ("inactive-framework", "suppressed")
+"""The reasons that are given even for an agent that a constraint excludes."""
+
+
+def role_shares(tree: RoleTree, top_roles: tuple[str, ...] | None) -> list[tuple[Role, FrameworkId | None, int]]:
+    """See `Allocator.shares`. The shares are unweighted, so that they can be compared with the weights."""
+    found: list[tuple[Role, FrameworkId | None, int]] = []
+    for path in sorted(tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))):
+        node, role = tree.roles[path], Role(path)
+        found.append((role, None, tree.share_of(node.amounts)))
+        found += [(role, name, tree.share_of(node.clients[name].amounts)) for name in sorted(node.clients)]
+    return found
+
+
+def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:
+    for node in filter(None, nodes):
+        yield node.path
+        yield from _subtrees(node.children.values())
+
+
+def refusals_of(state: AllocatorState, framework: FrameworkId, now_us: int) -> list[Refusal]:
+    """See `Allocator.explain`."""
+    known = state.frameworks.get(framework)
+    if known is None or not known.is_known:
+        return []
+    refusals, ranges, suitability = [], state.priority_ranges(), Suitability(state.suitability.unmet)
+    for pool in state.agents.values():
+        for role in sorted(known.roles):
+            reason, text = _why(state, known, known.clients[role], pool, now_us)
+            wanted = known.clients[role].wanted
+            if reason not in _GENERAL and (unmet := suitability.exclusion(wanted, pool.agent_id)):
+                reason, text = "constraint", unmet
+            if reason == "share" and ranges.is_outranked(known.clients[role]):
+                reason, text = "priority", "it is open to the framework; higher priorities in its role go first"
+            refusals.append(Refusal(pool.agent_id, role, reason, text))
+    return refusals
+
+
+def _why(
+    state: AllocatorState, framework: FrameworkState, client: RoleMember, pool: AgentPool, now_us: int
+) -> tuple[str, str]:
+    """Return (reason, text), checking the most general cause first."""
+    if not framework.is_active:
+        return "inactive-framework", "the framework is not connected, or has to wait for its next offer"
+    if client.role in framework.suppressed:
+        return "suppressed", f"the framework suppressed offers for the role '{client.role}'"
+    if not pool.active:
+        return "inactive-agent", "the agent is not connected"
+    if client.wanted is not None and client.wanted.is_met:
+        return "demand", "its unanswered offers and its launches make up all that it asked for"
+    if framework.is_full:
+        return "hoarding", "its unanswered offers hold as much of the cluster as they may"
+    if not any(pool.free_vector):
+        return "taken", f"nothing is free: {_holders(pool)}"
+    bundle = pool.offerable(client)
+    if not any(bundle[1]):
+        roles = ", ".join(sorted(pool.free.roles()))
+        return "reserved", f"what is free ({pool.free}) is reserved for {roles}"
+    if not state.is_allocatable(bundle[1]):
+        return "too-small", f"{bundle[0]} is less than the least that is offered"
+    if client.wanted is not None and not client.wanted.fits(bundle[1]):
+        return "too-small", f"{bundle[0]} holds no task that it still asks for"
+    obstacle = state.offer_for(client, pool)
+    if obstacle == "quota" and state.book is not None and client.account is not None:
+        wanted = bundle[1] if client.wanted is None else client.wanted.smallest()
+        return "quota", quota_text(state.book, client.account, wanted)
+    if obstacle == "claimed":
+        return "claimed", f"what is free is kept for a waiting task in role '{state.claims[pool].client.role}'"
+    if obstacle == "hoarding":
+        return "hoarding", "with this agent its unanswered offers would hold more of the cluster than they may"
+    if obstacle == "filtered":
+        filters = client.filters[pool.agent_id]
+        until_us = max(
+            [one.until_us for one in filters if one.blocks(bundle[0], pool.version)]
+            or [one.until_us for one in filters]  # a quota cut the offer
+        )
+        if until_us > now_us:
+            return "filtered", f"it declined this agent; asked again in {(until_us - now_us) / 1_000_000:.1f} s"
+    if client.wanted is not None and client.wanted.is_gang:
+        return "gang", "a part of its gang fits here; nothing is offered until all of it fits somewhere"
+    return "share", "it is open to the framework; others with a smaller share go first"
+
+
+def _holders(pool: AgentPool) -> str:
+    names = sorted(f"{client.framework_id} ({client.role})" for client in pool.taken)
+    if not names:
+        return "the agent has nothing to give"
+    more = f" and {len(names) - 3} more" if len(names) > 3 else ""
+    return f"held by {', '.join(names[:3])}{more}"
+
+
+# -- cross-references
+
+
+def check_state(state: AllocatorState) -> None:
+    """Raises AssertionError if redundant state is inconsistent."""
+    zero = state.kinds.zero
+    totals = zero
+    held: dict[RoleMember, tuple[Vector, int]] = dict.fromkeys(state.tree.clients(), (zero, 0))
+    for agent_id, pool in state.agents.items():
+        assert pool.agent_id == agent_id
+        _check_pool(state, pool)
+        totals = tuple(map(add, totals, pool.total_vector))
+        for client, (_, vector) in pool.taken.items():
+            amounts, count = held[client]
+            held[client] = (tuple(map(add, amounts, vector)), count + 1)
+    assert totals == state.totals, f"totals are {totals}, kept {state.totals}"
+    assert all(pool.agent_id in state.agents for pool in [*state.open, *state.dirty])
+    for client, (amounts, count) in held.items():
+        assert amounts == client.amounts, f"{client.name} holds {amounts}, kept {client.amounts}"
+        assert count == client.holds, f"{client.name} holds something on {count} agents, kept {client.holds}"
+    _check_frameworks(state)
+    state.filters.check(state.tree.clients())
+    _check_roles(state.tree, zero)
+    if state.book is not None:
+        _check_book(state, state.book)
+
+
+def _check_book(state: AllocatorState, book: QuotaBook) -> None:
+    fresh = QuotaBook(state.quotas, state.kinds, book.is_paused)
+    fresh.set_totals(state.totals)
+    for client in state.tree.clients():
+        assert client.account is book.account_of(client.role)
+        fresh.account_of(client.role).charge(client.amounts)
+    for pool in state.agents.values():
+        fresh.set_idle(pool.agent_id, idle_charges(fresh, pool, state.kinds))
+    for role in ("", *book.accounts):
+        kept, true = (
+            [(meter.consumed, meter.headroom, meter.limit) for meter in one.account_of(role).meters]
+            for one in (book, fresh)
+        )
+        assert kept == true, f"the consumption, headroom and limits of '{role}' are {true}, kept {kept}"
+
+
+def _check_pool(state: AllocatorState, pool: AgentPool) -> None:
+    vector = state.kinds.vector
+    name = pool.agent_id
+    for resources, amounts in [(pool.free, pool.free_vector), (pool.total, pool.total_vector)]:
+        assert amounts == vector(resources), f"{name}: {resources} is kept as {amounts}"
+    assert min(pool.free_vector, default=0) >= 0
+    taken = sum_of(resources for resources, _ in pool.taken.values())
+    if not pool.is_short:
+        assert sum_of([taken, pool.free]) == pool.total, f"{name}: {taken} and {pool.free} are not {pool.total}"
+        for resources, amounts in pool.taken.values():
+            assert amounts == vector(resources), f"{name}: {resources} is kept as {amounts}"
+    assert pool.total.contains(pool.free)
+    should_be_open = pool.active and state.is_allocatable(pool.free_vector)
+    assert (pool in state.open) == should_be_open, f"{name}: open is {not should_be_open}"
+
+
+def _check_frameworks(state: AllocatorState) -> None:
+    clients = set(state.tree.clients())
+    for name, framework in state.frameworks.items():
+        assert framework.is_known or framework.clients, f"{name} is unknown and holds nothing"
+        assert framework.is_known or not framework.is_active
+        assert framework.roles <= framework.clients.keys()
+        outstanding = state.kinds.zero
+        for role, client in framework.clients.items():
+            clients.remove(client)
+            assert (client.framework_id, client.role) == (name, role)
+            assert role in framework.roles or client.holds, f"{name} is in {role} for nothing"
+            assert (client.entry is not None) == state.may_compete(client), f"{name} in {role}: competes wrongly"
+            is_waiting = client.entry is not None and client.wanted is not None
+            assert (client in state.waiting) == is_waiting
+            for vector in client.unanswered.values():
+                outstanding = tuple(map(add, outstanding, vector))
+        assert outstanding == framework.outstanding, f"{name} has {outstanding} in offers, kept {framework.outstanding}"
+    assert not clients, "clients of frameworks that do not exist"
+
+
+def _check_roles(tree: RoleTree, zero: Vector) -> None:
+    _check_order(tree, tree.root)
+    for path, role in tree.roles.items():
+        assert role.path == path
+        assert role.clients or role.children, f"the role {path} stands for nobody"
+        assert (role.own is role) == (not role.children)
+        own = zero
+        for client in role.clients.values():
+            assert client.parent is role.own
+            own = tuple(map(add, own, client.amounts))
+        assert own == role.own.amounts if role.children else True
+        amounts = own
+        for child in role.children.values():
+            assert child.parent is role
+            amounts = tuple(map(add, amounts, child.amounts))
+        assert amounts == role.amounts, f"the role {path} holds {amounts}, kept {role.amounts}"
+        _check_order(tree, role)
+        if role.children:
+            _check_order(tree, role.own)
+
+
+def _check_order(tree: RoleTree, group: Group) -> None:
+    assert group.order == sorted(group.order), f"{group.name} is out of order"
+    for entry in group.order:
+        node = entry[3]
+        assert node.entry is entry and node.parent is group
+        assert entry == tree.entry_of(node), f"{node.name} stands at {entry[:3]}, should at {tree.entry_of(node)[:3]}"
+    assert group.parent is None or (group.entry is not None) == bool(group.order)
+    if isinstance(group, RoleNode):
+        assert group.path.rpartition("/")[2] == group.name
 
 
 class DrfAllocator:
     """See `Allocator`. `max_outstanding_share_permille` limits the dominant share of the cluster that one framework's
     unanswered offers may hold (its first offer may be larger); 1,000 means no limit."""
 
-    def __init__(
-        self,
-        max_outstanding_share_permille: int = 1_000,
-        min_allocatable_millicpus: int = MIN_ALLOCATABLE_MILLICPUS,
-        min_allocatable_mem_milli: int = MIN_ALLOCATABLE_MEM_MILLI,
-    ) -> None:
-        self._state = AllocatorState(
-            max_outstanding_share_permille, min_allocatable_millicpus, min_allocatable_mem_milli
-        )
-        self.policy = Policy(self._state)
+    def __init__(self, max_outstanding_share_permille: int = 1_000) -> None:
+        self.state = AllocatorState(max_outstanding_share_permille)
+        self.policy = Policy(self.state)
 
     # -- frameworks
 
     def add_framework(self, framework: FrameworkId, roles: Sequence[Role], suppressed: Sequence[Role]) -> None:
-        state = self._state.frameworks.get(framework)
+        state = self.state.frameworks.get(framework)
         if state is None:
-            state = self._state.frameworks[framework] = FrameworkState(self._state.kinds.zero)
+            state = self.state.frameworks[framework] = FrameworkState(self.state.kinds.zero)
         state.is_known = state.is_active = True
         self.update_framework(framework, roles, suppressed)
 
     def update_framework(self, framework: FrameworkId, roles: Sequence[Role], suppressed: Sequence[Role]) -> None:
-        state = self._state.frameworks.get(framework)
+        state = self.state.frameworks.get(framework)
         if state is not None and state.is_known:
             state.roles = frozenset(roles)
             state.suppressed = set(suppressed)
             for role in sorted(state.roles):
-                self._state.client(framework, role)
-            self._state.settle_all(state)
+                self.state.client(framework, role)
+            self.state.update_clients(state)
 
     def remove_framework(self, framework: FrameworkId) -> None:
-        state = self._state.frameworks.get(framework)
+        state = self.state.frameworks.get(framework)
         if state is not None and state.is_known:
             state.is_known = state.is_active = False
             state.roles = frozenset()
-            self._state.borrowers.pop(framework, None)
-            self._state.prioritized.discard(framework)
-            self._state.settle_all(state)
+            self.state.borrowers.pop(framework, None)
+            self.state.prioritized.discard(framework)
+            self.state.update_clients(state)
             if not state.clients:
-                self._state.frameworks.pop(framework, None)
+                self.state.frameworks.pop(framework, None)
 
     def set_framework_active(self, framework: FrameworkId, active: bool) -> None:
-        state = self._state.frameworks.get(framework)
+        state = self.state.frameworks.get(framework)
         if state is None or not state.is_known:
             return
         state.is_active = active
         for client in state.clients.values():
             if not active:  # a returning scheduler may want what it declined (Mesos: deactivateFramework)
-                self._state.filters.drop_client(client)
-            self._state.settle(client)
+                self.state.filters.drop_client(client)
+            self.state.update_client(client)
 
     def revive(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
         for client in self._clients_in(framework, roles):
-            self._state.frameworks[framework].suppressed.discard(client.role)
-            self._state.filters.drop_client(client)
-            self._state.all_dirty = True
-            self._state.settle(client)
+            self.state.frameworks[framework].suppressed.discard(client.role)
+            self.state.filters.drop_client(client)
+            self.state.all_dirty = True
+            self.state.update_client(client)
 
     def suppress(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
         for client in self._clients_in(framework, roles):
-            self._state.frameworks[framework].suppressed.add(client.role)
-            self._state.settle(client)
+            self.state.frameworks[framework].suppressed.add(client.role)
+            self.state.update_client(client)
 
     def set_demand(self, framework: FrameworkId, demands: Sequence[Demand]) -> None:
         """Replace the framework's demand in all roles. In roles that are not listed, it gets any offer again."""
@@ -105,13 +298,13 @@ class DrfAllocator:
         for demand in demands:
             by_role.setdefault(demand.role, []).append(demand)
         for client in self._clients_in(framework, ()):
-            payer = self._state.frameworks[framework].principal
-            wanted = Wanted(by_role.get(client.role, ()), self._state.kinds, payer)
+            payer = self.state.frameworks[framework].principal
+            wanted = Wanted(by_role.get(client.role, ()), self.state.kinds, payer)
             if client.wanted is None:
-                client.waits_since = self._state.runs
+                client.waits_since = self.state.runs
             client.wanted = wanted if wanted.is_declared else None
-            self._state.all_dirty = True
-            self._state.settle(client)
+            self.state.all_dirty = True
+            self.state.update_client(client)
 
     # -- agents
 
@@ -123,53 +316,53 @@ class DrfAllocator:
         used: Mapping[tuple[FrameworkId, Role], Resources],
     ) -> None:
         self.remove_agent(agent)
-        self._state.learn(total)
-        pool = self._state.agents[agent] = AgentPool(agent, total, attributes, self._state.kinds)
-        self._state.add_total(pool.total_vector)
+        self.state.learn(total)
+        pool = self.state.agents[agent] = AgentPool(agent, total, attributes, self.state.kinds)
+        self.state.add_total(pool.total_vector)
         for (framework, role), resources in used.items():
             if resources:
-                client = self._state.client(framework, role)
-                self._state.tree.charge(client, pool.use(client, resources))
-        self._state.touch(pool)
+                client = self.state.client(framework, role)
+                self.state.tree.charge(client, pool.use(client, resources))
+        self.state.mark_changed(pool)
 
     def update_agent(self, agent: AgentId, total: Resources, attributes: Attributes) -> None:
-        pool = self._state.agents.get(agent)
+        pool = self.state.agents.get(agent)
         if pool is None:
             return
-        self._state.resize(pool, total + pool.revocable, attributes)
-        self._state.filters.drop_agent(self._state.tree.clients(), agent)
+        self.state.resize(pool, total + pool.revocable, attributes)
+        self.state.filters.drop_agent(self.state.tree.clients(), agent)
 
     def add_used(self, agent: AgentId, framework: FrameworkId, role: Role, resources: Resources) -> None:
-        pool = self._state.agents.get(agent)
+        pool = self.state.agents.get(agent)
         if pool is not None and resources:
-            client = self._state.client(framework, role)
-            self._state.tree.charge(client, pool.use(client, resources))
-            self._state.touch(pool)
+            client = self.state.client(framework, role)
+            self.state.tree.charge(client, pool.use(client, resources))
+            self.state.mark_changed(pool)
 
     def remove_agent(self, agent: AgentId) -> None:
-        pool = self._state.agents.pop(agent, None)
+        pool = self.state.agents.pop(agent, None)
         if pool is None:
             return
-        self._state.open.pop(pool, None)
-        self._state.dirty.pop(pool, None)
-        self._state.claims.pop(pool, None)
-        if self._state.book is not None:
-            self._state.book.set_idle(agent, ())
-            self._state.all_dirty = True  # its tasks no longer count towards limits
-        self._state.filters.drop_agent(self._state.tree.clients(), agent)
-        self._state.add_total(tuple(map(sub, self._state.kinds.zero, pool.total_vector)))
+        self.state.open.pop(pool, None)
+        self.state.dirty.pop(pool, None)
+        self.state.claims.pop(pool, None)
+        if self.state.book is not None:
+            self.state.book.set_idle(agent, ())
+            self.state.all_dirty = True  # its tasks no longer count towards limits
+        self.state.filters.drop_agent(self.state.tree.clients(), agent)
+        self.state.add_total(tuple(map(sub, self.state.kinds.zero, pool.total_vector)))
         released = pool.release()
         for client, (_, vector) in released.items():
-            self._state.tree.discharge(client, vector)
+            self.state.tree.discharge(client, vector)
         for client in released:
-            self._state.answered(client, agent, None)
-            self._state.settle(client)
+            self.state.answered(client, agent, None)
+            self.state.update_client(client)
 
     def set_agent_active(self, agent: AgentId, active: bool) -> None:
-        pool = self._state.agents.get(agent)
+        pool = self.state.agents.get(agent)
         if pool is not None:
             pool.active = active
-            self._state.touch(pool)
+            self.state.mark_changed(pool)
 
     # -- what comes back
 
@@ -182,48 +375,48 @@ class DrfAllocator:
         refuse_until_us: int = 0,
     ) -> None:
         """See `Allocator`. Raises InternalError if the resources were not allocated: an accounting mismatch."""
-        pool = self._state.agents.get(agent)
+        pool = self.state.agents.get(agent)
         if pool is None or not resources:
             return
-        state = self._state.frameworks.get(framework)
+        state = self.state.frameworks.get(framework)
         client = state.clients.get(role) if state is not None else None
         if state is None or client is None:
             raise InternalError(f"{framework} gives back {resources} of {agent} in {role}, where it holds nothing")
         vector = pool.give_back(client, resources)
-        self._state.tree.discharge(client, vector)
-        self._state.answered(client, agent, vector)
+        self.state.tree.discharge(client, vector)
+        self.state.answered(client, agent, vector)
         if refuse_until_us > 0 and role in state.roles:
-            self._state.filters.add(client, agent, resources, refuse_until_us)
-        self._state.touch(pool)
-        self._state.settle(client)
+            self.state.filters.add(client, agent, resources, refuse_until_us)
+        self.state.mark_changed(pool)
+        self.state.update_client(client)
 
     def accepted(self, framework: FrameworkId, agent: AgentId, role: Role, resources: Resources) -> None:
         """See `Allocator`."""
-        state = self._state.frameworks.get(framework)
+        state = self.state.frameworks.get(framework)
         client = state.clients.get(role) if state is not None else None
-        if client is None or agent not in self._state.agents:
+        if client is None or agent not in self.state.agents:
             return
-        vector = self._state.kinds.vector(resources)
+        vector = self.state.kinds.vector(resources)
         if client.wanted is not None:
             client.wanted.launched(agent, vector)
             client.accepts += 1
-            claim = self._state.claims.get(self._state.agents[agent]) if self._state.claims else None
+            claim = self.state.claims.get(self.state.agents[agent]) if self.state.claims else None
             if claim is not None and claim.client is client:
                 claim.vector = tuple(max(0, kept - used) for kept, used in zip(claim.vector, vector, strict=True))
-        self._state.answered(client, agent, vector)
-        self._state.settle(client)
+        self.state.answered(client, agent, vector)
+        self.state.update_client(client)
 
     # -- policy
 
     def set_weight(self, role: Role, weight_milli: int) -> None:
         if weight_milli <= 0:
             raise InternalError(f"the weight of {role} is {weight_milli} thousandths; the master admits none below 1")
-        self._state.tree.set_weight(role, weight_milli)
+        self.state.tree.set_weight(role, weight_milli)
 
     # -- decisions
 
     def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
-        state = self._state
+        state = self.state
         state.refresh()
         for agent in state.filters.expire(now_us):
             state.dirty[state.agents[agent]] = None
@@ -242,49 +435,49 @@ class DrfAllocator:
         return offers
 
     def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
-        self._state.all_dirty = True
-        self._state.gang_visits = max(0, self._state.gang_visits - VISITS_PER_BATCH)
-        self._state.suitability.renew(WORK_PER_BATCH)
+        self.state.all_dirty = True
+        self.state.gang_visits = max(0, self.state.gang_visits - VISITS_PER_BATCH)
+        self.state.suitability.renew(WORK_PER_BATCH)
         offers = self.allocate(now_us, rng)
-        end_pauses(self._state)
+        end_pauses(self.state)
         return offers
 
     def next_expiry_us(self) -> int | None:
         """When the next filter expires and `allocate` should be called; None if there is no filter."""
-        return self._state.filters.next_expiry_us()
+        return self.state.filters.next_expiry_us()
 
     def claimants(self, agent: AgentId, resources: Resources) -> Iterator[FrameworkId]:
         """The frameworks that would be offered these resources if they were free, in allocation order. This method is
         optional for an allocator: without it, no offer is rescinded before its timeout."""
-        state = self._state
+        state = self.state
         state.refresh()
         bundle = resources, state.kinds.vector(resources)
         yield from (client.framework_id for client in state.tree.walk() if state.would_take(client, agent, bundle))
 
     def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
-        self._state.refresh()
-        return allocator_report.shares(self._state.tree, top_roles)
+        self.state.refresh()
+        return role_shares(self.state.tree, top_roles)
 
     def filter_counts(self) -> dict[Role, int]:
         """The number of active offer filters in each role that has frameworks. Optional for an allocator."""
         counts: dict[Role, int] = {}
-        for framework in self._state.frameworks.values():
+        for framework in self.state.frameworks.values():
             for role, client in framework.clients.items():
                 counts[role] = counts.get(role, 0) + sum(map(len, client.filters.values()))
         return counts
 
     def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:
-        self._state.refresh()
-        return allocator_report.explain(self._state, framework, now_us)
+        self.state.refresh()
+        return refusals_of(self.state, framework, now_us)
 
     def check(self) -> None:
         """Raises AssertionError if redundant state is inconsistent. Slow; for tests and the master's self-check."""
-        self._state.refresh()
-        allocator_report.check(self._state)
+        self.state.refresh()
+        check_state(self.state)
 
     def _clients_in(self, framework: FrameworkId, roles: Sequence[Role]) -> list[RoleMember]:
         """The clients of a known framework for those of its current roles that are in `roles`; empty means all."""
-        state = self._state.frameworks.get(framework)
+        state = self.state.frameworks.get(framework)
         if state is None:
             return []
         return [state.clients[role] for role in sorted(state.roles.intersection(roles) if roles else state.roles)]

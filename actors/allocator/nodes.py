@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
+import msgspec
+
 from ...protocol.ids import AgentId, FrameworkId, Role
 from ...protocol.resources.bundle import Resources
 from .demand import Wanted
@@ -98,19 +100,16 @@ class RoleMember(Node):
         """The value of `AllocatorState.growth` when filters blocked every agent; valid until `growth` changes."""
 
 
-class Filter:
+class Filter(msgspec.Struct, eq=False):
     """The resources that a client declined on an agent."""
 
-    __slots__ = ("agent", "client", "is_dropped", "resources", "seen", "until_us")
-
-    def __init__(self, client: RoleMember, agent: AgentId, resources: Resources, until_us: int) -> None:
-        self.client = client
-        self.agent = agent
-        self.is_dropped = False
-        self.resources = resources
-        self.until_us = until_us
-        self.seen = -1
-        """The agent's version at which the filter was last found to block an offer."""
+    client: RoleMember
+    agent: AgentId
+    resources: Resources
+    until_us: int
+    is_dropped: bool = False
+    seen: int = -1
+    """The agent's version at which the filter was last found to block an offer."""
 
     def blocks(self, resources: Resources, version: int) -> bool:
         """Whether the filter blocks `resources`: all that the agent, at `version`, can offer to the client."""
@@ -121,36 +120,21 @@ class Filter:
         return True
 
 
-class FrameworkState:
+class FrameworkState(msgspec.Struct, eq=False):
     """The state of a framework, or of an unknown framework that holds resources."""
 
-    __slots__ = (
-        "clients",
-        "held_back",
-        "is_active",
-        "is_full",
-        "is_known",
-        "outstanding",
-        "principal",
-        "priority",
-        "roles",
-        "suppressed",
-        "takes_revocable",
-    )
-
-    def __init__(self, zero: Vector) -> None:
-        self.is_known = False
-        self.is_active = False
-        self.principal = ""
-        self.priority = 0
-        self.takes_revocable = False
-        self.roles: frozenset[Role] = frozenset()
-        self.suppressed: set[Role] = set()
-        self.clients: dict[Role, RoleMember] = {}
-        """One for each of its roles, and for former ones in which it still holds something."""
-        self.outstanding = zero
-        """Resources in its unanswered offers; tracked only if such offers are limited."""
-        self.is_full = False
-        """Whether its unanswered offers have reached the limit."""
-        self.held_back = False
-        """Whether an agent was withheld because of that limit."""
+    outstanding: Vector
+    """Resources in its unanswered offers; tracked only if such offers are limited."""
+    is_known: bool = False
+    is_active: bool = False
+    principal: str = ""
+    priority: int = 0
+    takes_revocable: bool = False
+    roles: frozenset[Role] = frozenset()
+    suppressed: set[Role] = set()
+    clients: dict[Role, RoleMember] = {}
+    """One for each of its roles, and for former ones in which it still holds something."""
+    is_full: bool = False
+    """Whether its unanswered offers have reached the limit."""
+    held_back: bool = False
+    """Whether an agent was withheld because of that limit."""

@@ -18,6 +18,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+import msgspec
+
 from ...protocol.backoff import Backoff
 from ...protocol.ids import FrameworkId, Principal
 
@@ -33,38 +35,33 @@ MAX_REST_US = 1_000_000
 """The longest pause after that. (Mesos: until the next batch of offers, after 1 s)"""
 
 
-class Line:
+class Line(msgspec.Struct, eq=False):
     """Frameworks in doubt that wait for their turn."""
 
-    __slots__ = ("next_us", "pauses_us", "waiting")
-
-    def __init__(self) -> None:
-        #: last in, first out: the newest framework is the most likely to answer
-        self.waiting: dict[FrameworkId, None] = {}
-        #: pauses after consecutive turns without an answer
-        self.pauses_us = Backoff(FIRST_PAUSE_US, MAX_PAUSE_US)
-        #: when the next turn may begin
-        self.next_us = 0
+    #: last in, first out: the newest framework is the most likely to answer
+    waiting: dict[FrameworkId, None] = {}
+    #: pauses after consecutive turns without an answer
+    pauses_us: Backoff[int] = msgspec.field(default_factory=lambda: Backoff(FIRST_PAUSE_US, MAX_PAUSE_US))
+    #: when the next turn may begin
+    next_us: int = 0
 
     def back_off(self, now_us: int) -> None:
         self.next_us = now_us + self.pauses_us.next()
 
 
-class PrincipalBackoff:
+class PrincipalBackoff(msgspec.Struct, eq=False):
     """The back-off state of one principal."""
 
-    __slots__ = ("idle", "new", "silent", "turn", "turn_check_us", "turn_is_new", "until_us")
-
-    def __init__(self) -> None:
-        self.new, self.silent = Line(), Line()
-        #: the framework whose turn it is; empty if none
-        self.turn = FrameworkId("")
-        self.turn_is_new = False
-        self.turn_check_us = 0
-        #: frameworks that passed their turn on without an offer
-        self.idle: set[FrameworkId] = set()
-        #: retain the state until then, even with empty queues: a silent framework may return under another name
-        self.until_us = 0
+    new: Line = msgspec.field(default_factory=Line)
+    silent: Line = msgspec.field(default_factory=Line)
+    #: the framework whose turn it is; empty if none
+    turn: FrameworkId = FrameworkId("")
+    turn_is_new: bool = False
+    turn_check_us: int = 0
+    #: frameworks that passed their turn on without an offer
+    idle: set[FrameworkId] = set()
+    #: retain the state until then, even with empty queues: a silent framework may return under another name
+    until_us: int = 0
 
     def holds(self, framework: FrameworkId) -> bool:
         """Whether the framework is waiting for its turn."""
@@ -98,7 +95,7 @@ class OfferBackoff:
         """Whether any framework is held back."""
         return bool(self._backoffs or self._rests)
 
-    def is_at_ease(self, framework: FrameworkId) -> bool:
+    def is_clear(self, framework: FrameworkId) -> bool:
         """Whether using an offer leaves the framework's back-off state unchanged, which is the common case."""
         return framework in self._present and framework not in self._returns
 
@@ -117,7 +114,7 @@ class OfferBackoff:
             framework == backoff.turn or framework in backoff.idle or backoff.holds(framework)
         )
 
-    def may_have(self, framework: FrameworkId, principal: Principal) -> bool:
+    def is_eligible(self, framework: FrameworkId, principal: Principal) -> bool:
         """Whether the framework may receive offers now."""
         backoff = self._backoffs.get(principal)
         return framework not in self._rests and (backoff is None or not backoff.holds(framework))

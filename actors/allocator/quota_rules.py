@@ -8,8 +8,7 @@ from collections.abc import Iterable, Iterator
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
-from .agent_pool import AgentPool, Bundle
-from .claims import with_amounts
+from .agent_pool import AgentPool, Bundle, with_amounts
 from .nodes import RoleMember, RoleNode
 from .quota_book import Account, Charges, Meter, QuotaBook
 from .role_tree import RoleTree

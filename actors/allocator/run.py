@@ -9,28 +9,90 @@ from __future__ import annotations
 
 import random
 from collections.abc import Hashable, Iterator
+from itertools import chain
 
 from ...protocol.resources.details import REVOCABLE
-from .agent_pool import AgentPool, Bundle
-from .gangs import VISITS_PER_RUN, Part, place_gang
+from .agent_pool import AgentPool, Bundle, trimmed
+from .demand import Wanted
 from .interface import Allocation
 from .nodes import RoleMember
 from .quota_rules import OwedRoles
 from .state import AllocatorState
 
+VISITS_PER_RUN, VISITS_PER_BATCH = 50, 20_000
+"""How many agents the searches of all gangs may visit with each run and each batch run. Shapes and constraints count
+too. No search begins while a whole batch's are owed. So gangs that do not fit cannot slow down the master."""
+Part = tuple[AgentPool, Bundle, list[int]]
+"""An agent, the offer on it, and the number of tasks of each shape in that offer."""
 STARVATION_RUNS = 10
 """A framework starves when its declared demand was skipped in this many runs that made offers, multiplied by the number
 of waiting frameworks. Starving frameworks go first, longest wait first. The factor is needed because with one agent per
 run and N frameworks, even a fair turn comes only every N runs."""
-
 MAX_OUTRANKING = 8
 """Waiting clients of one priority group that can keep its clients of lower priority from an agent."""
-
 PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are first removed from the order."""
 LARGE_RUN_AGENTS = 100
 """A run with at least this many agents does not shuffle them if no client can use any."""
 _UNRESERVED = frozenset("*")
+
+
+# Finds the offers for a gang: resources for all of its tasks at once, or nothing.
+#
+# A gang never holds a part of what it needs while it waits for the rest, so two gangs cannot deadlock.
+
+
+def end_pauses(state: AllocatorState) -> None:
+    """After a batch run, let the paused gangs search again if all other gangs could."""
+    state.paused_gangs = {
+        one for one in state.paused_gangs if state.gang_visits >= VISITS_PER_BATCH and one in state.waiting
+    }
+
+
+def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> list[Part]:
+    """The offers that hold the whole gang, each cut to its tasks; empty if there are none. Allocates nothing."""
+    if state.gang_visits >= VISITS_PER_BATCH or client in state.paused_gangs or not wanted.is_untouched:
+        return []
+    missing = [demand.count for demand in wanted.demands]
+    parts: list[Part] = []
+    visits = 0
+    claimed = {pool: None for pool, claim in state.claims.items() if claim.client is client and pool in state.open}
+    for pool in chain(claimed, (pool for pool in state.open if pool not in claimed)):
+        offer = state.offer_for(client, pool)
+        visits += 1 if isinstance(offer, str) else len(missing) + wanted.constraint_work
+        if not isinstance(offer, str) and (part := _part(state, client, wanted, (pool, offer), missing)) is not None:
+            parts.append(part)
+            _charge(state, client, part[1], 1)
+            missing = [count - placed for count, placed in zip(missing, part[2], strict=True)]
+            if not any(missing):
+                break
+    state.gang_visits += visits
+    if any(missing) and state.gang_visits >= VISITS_PER_BATCH:
+        state.paused_gangs.add(client)
+    for _, bundle, _ in parts:
+        _charge(state, client, bundle, -1)
+    return [] if any(missing) else parts
+
+
+def _part(
+    state: AllocatorState, client: RoleMember, wanted: Wanted, offer: tuple[AgentPool, Bundle], missing: list[int]
+) -> Part | None:
+    pool, bundle = offer
+    limits = [
+        0 if not count or state.suitability.unmet(demand, pool.agent_id) else 1 if demand.spread else count
+        for demand, count in zip(wanted.demands, missing, strict=True)
+    ]
+    counts = wanted.packed(bundle[1], limits)
+    bundle = trimmed(bundle, wanted.size_of(counts), state.kinds)
+    if not any(counts) or any(one.resources.contains(bundle[0]) for one in client.filters.get(pool.agent_id, ())):
+        return None
+    return pool, bundle, counts
+
+
+def _charge(state: AllocatorState, client: RoleMember, bundle: Bundle, sign: int) -> None:
+    """Count a planned offer against the quotas, or take that back. The role's own reservations count already."""
+    if client.account is not None:
+        client.account.charge(state.kinds.vector(bundle[0] - bundle[0].reserved(client.account.role)), sign)
 
 
 def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) -> list[Allocation]:
@@ -69,18 +131,6 @@ def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) 
 
 class _Run:
     """The state of one run."""
-
-    __slots__ = (
-        "_gangs_tried",
-        "_may_park",
-        "_parked",
-        "_without_room",
-        "offers",
-        "owed",
-        "ranks",
-        "starving",
-        "state",
-    )
 
     def __init__(self, state: AllocatorState, candidates: list[AgentPool]) -> None:
         self.state = state
@@ -142,12 +192,12 @@ class _Run:
     def _choose(self, pool: AgentPool, only_reserved: bool) -> tuple[RoleMember, list[Part]] | None:
         """The first client that may get anything on the agent, and what it gets: for a gang, also on other agents."""
         found, without_room = None, []
-        for client in self._contenders(pool, only_reserved):
+        for client in self._clients_in_order(pool, only_reserved):
             offer = self.state.offer_for(client, pool)
             if isinstance(offer, str):
                 if offer == "quota" and self._may_park:
                     without_room.append(client)
-            elif not (self.ranks and self._yields(client, pool)) and (parts := self._parts(client, pool, offer)):
+            elif not (self.ranks and self._is_outranked(client, pool)) and (parts := self._parts(client, pool, offer)):
                 found = client, parts
                 break
         for client in without_room:
@@ -164,7 +214,7 @@ class _Run:
         self._gangs_tried.add(client)
         return place_gang(self.state, client, client.wanted)
 
-    def _yields(self, client: RoleMember, pool: AgentPool) -> bool:
+    def _is_outranked(self, client: RoleMember, pool: AgentPool) -> bool:
         """Whether a client of higher priority in the same group could use the agent. The turn then passes to the next
         in the order, so the team gains nothing against others."""
         state = self.state
@@ -187,7 +237,7 @@ class _Run:
                 self.visit(pool, only_reserved=True)
         state.runs += bool(self.offers)
 
-    def _contenders(self, pool: AgentPool, only_reserved: bool) -> Iterator[RoleMember]:
+    def _clients_in_order(self, pool: AgentPool, only_reserved: bool) -> Iterator[RoleMember]:
         """Yield the candidate clients in allocation order. The state must not change during the iteration."""
         state = self.state
         if (claim := state.claims.get(pool)) is not None and claim.client.entry is not None:

@@ -1,12 +1,11 @@
 """The allocator's state: all agents, all frameworks in their roles, and their allocations.
 
-drf_allocator.py updates the state, run.py allocates from it, and report.py reads it. `report.check` verifies that
-redundant data is consistent.
+drf_allocator.py updates the state and checks its redundant data, and run.py allocates from it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Hashable
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping
 from operator import add, sub
 from typing import NamedTuple
 
@@ -14,22 +13,67 @@ from ...protocol.ids import AgentId, FrameworkId, Role
 from ...protocol.messages.quotas import Quota
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.resources.details import REVOCABLE
-from .agent_pool import AgentPool, Bundle
-from .claims import Claim
+from .agent_pool import AgentPool, Bundle, Claim
+from .demand import Suitability
 from .filters import FilterBook
 from .nodes import FrameworkState, RoleMember
-from .outstanding_limit import OutstandingOfferLimit
 from .quota_book import UNLIMITED, QuotaBook
 from .quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from .role_tree import RoleTree
-from .suitability import Suitability
 from .vectors import Kinds, Vector
+
+MIN_ALLOCATABLE_MILLICPUS = 10
+MIN_ALLOCATABLE_MEM_MILLI = 32_000
+"""An offer holds at least 0.01 cpus or 32 MB (Mesos: --min_allocatable_resources, cpus:0.01|mem:32)."""
+
+
+class OutstandingOfferLimit:
+    """The share of the cluster, in thousandths of each scalar kind, that one framework's unanswered offers may hold.
+
+    Resources returned on an agent are deducted from unanswered offers first. So if a task ends while an offer on the
+    same agent is outstanding, the framework may temporarily be offered more, but never less.
+    """
+
+    def __init__(self, permille: int) -> None:
+        self._permille = permille
+        self.is_set = permille < 1_000
+
+    def promise(self, state: FrameworkState, client: RoleMember, agent: AgentId, vector: Vector) -> None:
+        """Count a new offer until it is answered."""
+        before = client.unanswered.get(agent)
+        client.unanswered[agent] = vector if before is None else tuple(map(add, before, vector))
+        state.outstanding = tuple(map(add, state.outstanding, vector))
+
+    def answer(self, state: FrameworkState, client: RoleMember, agent: AgentId, vector: Vector | None) -> None:
+        """Stop counting `vector` on `agent` (None: everything there), because it was returned or accepted."""
+        before = client.unanswered.pop(agent, None)
+        if before is not None:
+            gone = before if vector is None else tuple(map(min, before, vector))
+            rest = tuple(map(sub, before, gone))
+            if any(rest):
+                client.unanswered[agent] = rest
+            state.outstanding = tuple(map(sub, state.outstanding, gone))
+
+    def is_reached(self, state: FrameworkState, totals: Vector) -> bool:
+        """Whether the framework must answer an offer before it gets another."""
+        return any(state.outstanding) and self._is_above(state.outstanding, totals, 0)
+
+    def forbids(self, state: FrameworkState, vector: Vector, totals: Vector) -> bool:
+        """Whether offering `vector` exceeds the limit. A first offer never does, or large agents would go unused."""
+        return any(state.outstanding) and self._is_above(map(add, state.outstanding, vector), totals, 1)
+
+    def _is_above(self, amounts: Iterable[int], totals: Vector, excess: int) -> bool:
+        return any(
+            amount * 1_000 >= self._permille * total + excess
+            for amount, total in zip(amounts, totals, strict=True)
+            if total > 0
+        )
 
 
 class AllocatorState:
     """The allocator's state."""
 
-    def __init__(self, max_outstanding_share_permille: int, min_millicpus: int, min_mem_milli: int) -> None:
+    def __init__(self, max_outstanding_share_permille: int) -> None:
         self.kinds = Kinds()
         self.tree = RoleTree(self.kinds)
         self.filters = FilterBook()
@@ -63,19 +107,17 @@ class AllocatorState:
         self.suitability = Suitability(lambda _demand, _agent: None)
         """The master replaces its `unmet`, because only the master knows the agents' host names."""
         self.gang_visits = 0
-        """The visits of searches for gangs that are not repaid yet (gangs.py)."""
+        """The visits of searches for gangs that are not repaid yet (run.py)."""
         self.paused_gangs: set[RoleMember] = set()
         """Their failed searches used up the visits. Otherwise they would do so again before any other gang."""
         self._is_stale = False
         """`totals` differ from those that the tree is ordered by."""
-        self._min_millicpus = min_millicpus
-        self._min_mem_milli = min_mem_milli
 
     # -- questions
 
     def is_allocatable(self, vector: Vector) -> bool:
         """Whether `vector` is large enough for an offer."""
-        if vector[0] >= self._min_millicpus or vector[1] >= self._min_mem_milli:
+        if vector[0] >= MIN_ALLOCATABLE_MILLICPUS or vector[1] >= MIN_ALLOCATABLE_MEM_MILLI:
             return True
         return bool(self.kinds.lent) and any(vector[place] for place in self.kinds.lent)
 
@@ -186,7 +228,7 @@ class AllocatorState:
                 client.scopes |= {REVOCABLE}
         return client
 
-    def settle(self, client: RoleMember) -> None:
+    def update_client(self, client: RoleMember) -> None:
         """Let `client` compete if it is eligible. Remove it if it is no longer needed and holds no resources."""
         state = self.frameworks.get(client.framework_id)
         if state is None or state.clients.get(client.role) is not client:
@@ -210,13 +252,13 @@ class AllocatorState:
             if not state.is_known and not state.clients:
                 del self.frameworks[client.framework_id]
 
-    def settle_all(self, state: FrameworkState) -> None:
+    def update_clients(self, state: FrameworkState) -> None:
         for client in list(state.clients.values()):
-            self.settle(client)
+            self.update_client(client)
 
     # -- agents
 
-    def touch(self, pool: AgentPool) -> None:
+    def mark_changed(self, pool: AgentPool) -> None:
         """Mark `pool` as changed: it may have more free resources, or none."""
         if pool.active and self.is_allocatable(pool.free_vector):
             self.open[pool] = None
@@ -233,7 +275,7 @@ class AllocatorState:
         if self.book is not None:
             self.book.set_idle(pool.agent_id, idle_charges(self.book, pool, self.kinds))
 
-    def open_book(self, is_paused: bool) -> None:
+    def rebuild_quota_book(self, is_paused: bool) -> None:
         """Count all consumption again, after the quotas or the kinds have changed."""
         self.book = book = QuotaBook(self.quotas, self.kinds, is_paused) if self.quotas else None
         for client in self.tree.clients():
@@ -252,7 +294,7 @@ class AllocatorState:
         before = pool.total_vector
         pool.resize(total, attributes)
         self.add_total(tuple(map(sub, pool.total_vector, before)))
-        self.touch(pool)
+        self.mark_changed(pool)
 
     def add_total(self, vector: Vector) -> None:
         self.totals = tuple(map(add, self.totals, vector))
@@ -279,7 +321,7 @@ class AllocatorState:
         for claim in self.claims.values():
             claim.vector += more
         if self.book is not None:
-            self.open_book(self.book.is_paused)
+            self.rebuild_quota_book(self.book.is_paused)
 
     def _shared_totals(self) -> Vector:
         """The totals for shares. Revocable resources are measured against the regular total, which is steady."""
@@ -293,7 +335,7 @@ class AllocatorState:
             self.tree.refresh(self._shared_totals())
             if self.offer_limit.is_set:
                 for state in list(self.frameworks.values()):
-                    self._weigh(state)
+                    self._update_is_full(state)
 
     # -- offers and answers
 
@@ -316,11 +358,11 @@ class AllocatorState:
         if client.wanted is not None:
             client.waits_since = self.runs + 1
             client.wanted.cover(pool.agent_id, vector, counts)
-            self.settle(client)
+            self.update_client(client)
         if self.offer_limit.is_set:
             state = self.frameworks[client.framework_id]
             self.offer_limit.promise(state, client, pool.agent_id, vector)
-            self._weigh(state)
+            self._update_is_full(state)
 
     def answered(self, client: RoleMember, agent: AgentId, vector: Vector | None) -> None:
         """Stop counting `vector` on `agent` (None: everything there) as offered: it was returned or accepted."""
@@ -332,14 +374,14 @@ class AllocatorState:
             if state.held_back:
                 state.held_back = False
                 self.all_dirty = True
-            self._weigh(state)
+            self._update_is_full(state)
 
-    def _weigh(self, state: FrameworkState) -> None:
+    def _update_is_full(self, state: FrameworkState) -> None:
         """Recompute whether the framework's unanswered offers have reached the limit."""
         is_full = self.offer_limit.is_reached(state, self.totals)
         if is_full != state.is_full:
             state.is_full = is_full
-            self.settle_all(state)
+            self.update_clients(state)
 
 
 class PriorityRanges(NamedTuple):
@@ -358,3 +400,46 @@ class PriorityRanges(NamedTuple):
         """Whether a client of higher priority in its group waits."""
         priority = self.state.priority_of(client)
         return priority < self.highest.get(self.state.priority_group(client), priority)
+
+
+class Policy:
+    """Changes the rules by which one allocator's state is shared out."""
+
+    def __init__(self, state: AllocatorState) -> None:
+        self.state = state
+
+    def set_quotas(self, quotas: Mapping[Role, Quota], is_paused: bool = False) -> None:
+        """Replace all quotas. With `is_paused`, roles get nothing more of a resource for which they have a limit."""
+        self.state.quotas = dict(quotas)
+        self.state.rebuild_quota_book(is_paused)
+
+    def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
+        """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""
+        if (pool := self.state.agents.get(agent)) is not None:
+            total, pool.revocable = pool.total - pool.revocable + revocable, revocable
+            self.state.resize(pool, total, pool.attributes)
+
+    def set_takes_revocable(self, framework: FrameworkId, takes: bool) -> None:
+        """Set whether a known framework is offered revocable resources."""
+        known = self.state.frameworks[framework]
+        if takes != known.takes_revocable:
+            known.takes_revocable, self.state.all_dirty = takes, True
+            for client in known.clients.values():
+                client.scopes ^= {REVOCABLE}
+                self.state.filters.drop_client(client)
+        if takes:
+            self.state.borrowers[framework] = None
+        else:
+            self.state.borrowers.pop(framework, None)
+
+    def set_priority(self, framework: FrameworkId, principal: str, priority: int) -> None:
+        """Set the owner and the priority of a known framework."""
+        known = self.state.frameworks[framework]
+        known.principal, known.priority = principal, priority
+        (self.state.prioritized.add if priority else self.state.prioritized.discard)(framework)
+
+
+def policy_of(allocator: object) -> Policy | None:
+    """The allocator's policy; None if it is a custom allocator without one."""
+    policy = getattr(allocator, "policy", None)
+    return policy if isinstance(policy, Policy) else None

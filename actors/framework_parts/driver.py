@@ -4,7 +4,7 @@ Pure; one per framework process, named `framework`. It subscribes and resubscrib
 depends on it. It acknowledges a reliable update after the author's callback and its writes are complete, drops
 duplicates, invalidates offers on disconnection, and retries kills until the task ends. It reconciles after every
 re-registration and every 15 minutes (Mesos docs/reconciliation.md, src/sched/sched.cpp). Its parts: `subscription`,
-`offer_book`, `tracked_tasks`, `role_requests`, `requests`.
+`offer_book`, `tracked_tasks`, `requests`.
 """
 
 from __future__ import annotations
@@ -43,13 +43,11 @@ from ..actor import SECOND_US, Context, anybody, handles
 from ..callbacks import CallbackActor, CallbackHost
 from ..composition import Composition, timer
 from ..framework import Framework
-from .gangs import Gangs
 from .link import Link
 from .offer_book import OfferBook
 from .requests import Requests
-from .role_requests import RoleRequests
-from .subscription import SUBSCRIPTION, Subscription
-from .tracked_tasks import TrackedTasks
+from .subscription import SUBSCRIPTION, RoleRequests, Subscription
+from .tracked_tasks import Gangs, TrackedTasks
 
 MAX_KEPT = 101_000
 """Limit on the records that an author may persist: one per instance of the largest batch, plus a margin."""
@@ -75,7 +73,7 @@ class FrameworkActor(CallbackActor):
     def __init__(self, framework: Framework, masters: Sequence[Address], host: CallbackHost | None = None) -> None:
         super().__init__(framework, host)
         self.kept: dict[str, bytes] = {}
-        self.looking = False
+        self.is_check_scheduled = False
         """Whether the timer for the timeout check is set."""
         self.link = link = Link(self, framework)
         self.requests = Requests(link)
@@ -146,7 +144,7 @@ class FrameworkActor(CallbackActor):
             or (sender, message.term) == (self.link.leader, self.subscription.term)
         ):
             return  # a stale or duplicate reply: our offers remain valid
-        if self.link.leader and not self.offers.void_offers(ctx):
+        if self.link.leader and not self.offers.rescind_all(ctx):
             return
         again = sender == self.link.leader
         self.subscription.cluster_id, self.subscription.term, self.link.leader = (
@@ -157,9 +155,9 @@ class FrameworkActor(CallbackActor):
         self.subscription.search.current = sender
         self.subscription.search.found()
         ctx.cancel_timer("subscribe")
-        self.subscription.begin_to_listen(ctx)
+        self.subscription.start_heartbeats(ctx)
         if not returning:
-            self.subscription.keep_id(ctx, message.framework_id)
+            self.subscription.persist_id(ctx, message.framework_id)
         self.author.connected = True
         if self.link.teardown is not None:
             ctx.send(self.link.leader, self.link.teardown)
@@ -168,12 +166,12 @@ class FrameworkActor(CallbackActor):
 
     def stop(self, failover: bool, outcome: str) -> None:
         """End the run. A teardown is persisted first, so that a restart does not mistake the removal for a failure."""
-        self.link.going_on()
+        self.link.check_running()
         if not failover and self.link.framework_id:
             record = replace(self.subscription.record(), ending=True, outcome=outcome[:MAX_OUTCOME_LENGTH])
             self.ctx.persist(SUBSCRIPTION, record)
         if failover:
-            self._depart(self.ctx)
+            self._notify_peers(self.ctx)
             self._end(self.ctx, "stopped, to be taken up again")
         elif not self.link.framework_id:
             self._end(self.ctx, "stopped before it was registered")
@@ -182,7 +180,7 @@ class FrameworkActor(CallbackActor):
 
     def _resume(self, ctx: Context, returning: bool) -> None:
         """Resend the state that the master, possibly a new one, cannot know."""
-        self.roles.make_up(ctx)
+        self.roles.send_pending(ctx)
         for kill in self.known.kills.values():
             ctx.send(self.link.leader, kill)
         if returning:
@@ -215,7 +213,7 @@ class FrameworkActor(CallbackActor):
         self.roles.forget()  # the next subscription sends the current state
         operations = list(self.requests.operations)
         self.requests.operations.clear()
-        if not self.offers.void_offers(ctx):
+        if not self.offers.rescind_all(ctx):
             return
         text = "the connection to the master ended before it answered"
         for operation_id in operations:
@@ -236,7 +234,7 @@ class FrameworkActor(CallbackActor):
         elif message.reason in ASK_ELSEWHERE:
             self._follow(ctx, message.leader)
         elif message.fatal and (message.about != Teardown.__name__ or self.link.teardown is not None):
-            self._refused_for_good(ctx, message)  # unless it refers to the teardown of another framework
+            self._on_fatal_refusal(ctx, message)  # unless it refers to the teardown of another framework
         elif message.reason == "not-subscribed":
             if self.link.leader:
                 self._disconnect(ctx)
@@ -247,7 +245,7 @@ class FrameworkActor(CallbackActor):
         else:
             self.roles.confirmed(message.operation_id)
             if message.about in (Accept.__name__, AcceptGang.__name__):
-                self.known.ask_about_launched(ctx)
+                self.known.reconcile_staging(ctx)
             ctx.warn("refused", about=message.about, reason=message.reason, text=message.text)
             self.call(ctx, "on_error", message.reason, message.text)
 
@@ -261,7 +259,7 @@ class FrameworkActor(CallbackActor):
         else:
             ctx.set_timer("subscribe", self.subscription.search.retry_us(ctx.rng))
 
-    def _refused_for_good(self, ctx: Context, message: Refused) -> None:
+    def _on_fatal_refusal(self, ctx: Context, message: Refused) -> None:
         if message.reason == "removed":
             ctx.persist(SUBSCRIPTION, None)
         if self.link.teardown is not None:
@@ -311,7 +309,7 @@ class FrameworkActor(CallbackActor):
 
     # -- timers -----------------------------------------------------------------------------------------------------
 
-    def _own_timer(self, ctx: Context, name: str) -> None:
+    def _on_driver_timer(self, ctx: Context, name: str) -> None:
         self._parts.on_timer(ctx, name)
 
     @timer("subscribe")
@@ -322,7 +320,7 @@ class FrameworkActor(CallbackActor):
 
     @timer("reconcile")
     def on_reconcile_timer(self, ctx: Context, _rest: str) -> None:
-        self.known.ask_again(ctx)
+        self.known.send_reconciliation(ctx)
 
     @timer("reconcile-all")
     def on_reconcile_all_timer(self, ctx: Context, _rest: str) -> None:
@@ -331,7 +329,7 @@ class FrameworkActor(CallbackActor):
 
     @timer("heartbeat")
     def on_heartbeat_timer(self, ctx: Context, _rest: str) -> None:
-        if self.link.leader and not self.subscription.is_heard(ctx):
+        if self.link.leader and not self.subscription.check_heartbeat(ctx):
             self.subscription.search.lost()
             self._disconnect(ctx)
 
@@ -373,15 +371,15 @@ class FrameworkActor(CallbackActor):
         if sender == self.link.leader:
             self.subscription.heard_us = ctx.now_us
         super().on_message(ctx, sender, message)
-        self._look_out(ctx)
+        self._schedule_timeout_check(ctx)
 
     def on_timer(self, ctx: Context, name: str) -> None:
         super().on_timer(ctx, name)
-        self._look_out(ctx)
+        self._schedule_timeout_check(ctx)
 
-    def _look_out(self, ctx: Context) -> None:
+    def _schedule_timeout_check(self, ctx: Context) -> None:
         """Schedule a timeout check if anything is pending."""
-        if self.looking or self.ended:
+        if self.is_check_scheduled or self.ended:
             return
         if (
             self.known.silent
@@ -390,23 +388,23 @@ class FrameworkActor(CallbackActor):
             or self.known.kill_times
             or self.roles.times
         ):
-            self.looking = True
+            self.is_check_scheduled = True
             ctx.set_timer("look", LOOK_EVERY_US)
 
     @timer("look")
     def on_look_timer(self, ctx: Context, _rest: str) -> None:
         """Retry or abandon the requests that have timed out."""
-        self.looking = False
+        self.is_check_scheduled = False
         if self.link.leader and self.link.teardown is None:
-            self.known.ask_about_silent_tasks(ctx)
+            self.known.reconcile_silent(ctx)
             for task_id in self.known.kill_times.due(ctx.now_us):
                 ctx.send(self.link.leader, self.known.kills[task_id])
             self.roles.repeat(ctx)
-        self.requests.give_up_on_operations(ctx)
-        self.requests.give_up_on_reads(ctx)
+        self.requests.expire_operations(ctx)
+        self.requests.expire_reads(ctx)
 
     def persist(self, key: str, data: bytes | None) -> None:
-        self.link.going_on()
+        self.link.check_running()
         if not key or len(key) > MAX_KEY_LENGTH:
             raise LocalError(f"persist: the key {key[:40]!r} has {len(key)} characters; use 1 to {MAX_KEY_LENGTH}")
         if data is None:
@@ -429,7 +427,7 @@ class FrameworkActor(CallbackActor):
         ctx.set_timer("teardown", TEARDOWN_RETRY_US)
         ctx.set_timer("teardown-limit", TEARDOWN_LIMIT_US)
 
-    def _depart(self, ctx: Context) -> None:
+    def _notify_peers(self, ctx: Context) -> None:
         if self.link.leader:
             ctx.send(self.link.leader, Unsubscribe(self.link.framework_id))
 
@@ -441,10 +439,10 @@ class FrameworkActor(CallbackActor):
         super()._fail(error)
         self.link.leader, self.author.connected = Address(""), False
 
-    def _stop_asked(self, ctx: Context, failover: bool) -> None:
+    def _on_stop_request(self, ctx: Context, failover: bool) -> None:
         if not self.ended and self.link.teardown is None:
             self.ctx = ctx
             self.stop(failover, "stopped")
 
-    def _silent(self) -> bool:
+    def _is_stopping(self) -> bool:
         return self.link.teardown is not None

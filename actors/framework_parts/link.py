@@ -40,16 +40,16 @@ class Link:
         """Run one of the author's callbacks. Returns False if the run has ended, in or before the callback."""
         return self._actor.call(ctx, name, *args)
 
-    def silent(self) -> bool:
+    def is_stopping(self) -> bool:
         """Whether callbacks to the author have stopped."""
         return self.teardown is not None
 
-    def going_on(self) -> None:
+    def check_running(self) -> None:
         """Raises LocalError after `stop`."""
         if self._actor.ended or self.teardown is not None:
             raise LocalError("the framework was stopped; nothing can be asked for after stop()")
 
-    def tell(self, message: Message) -> None:
+    def send_to_leader(self, message: Message) -> None:
         """Send to the leading master, if there is one. State that matters later is resent after reconnection."""
         if self.leader:
             self.ctx.send(self.leader, message)

@@ -38,7 +38,7 @@ class OfferBook:
         self._inverse_offers: tuple[InverseOffer, ...] = ()
 
     def accept(self, offers: Sequence[Offer | OfferId], operations: Sequence[Launch], refuse_ms: int) -> None:
-        self.link.going_on()
+        self.link.check_running()
         if not any(operation.tasks or operation.preceded_by for operation in operations):
             return self.decline(offers, refuse_ms, "")
         ids = tuple(_offer_id(offer) for offer in offers)
@@ -57,14 +57,14 @@ class OfferBook:
         for offer_id in ids:
             self.offers.pop(offer_id, None)
         if self.link.leader:
-            self.link.tell(message)
+            self.link.send_to_leader(message)
         else:
             self._drop(agent, operations)
 
     def accept_gang(
         self, parts: Sequence[tuple[Offer, Sequence[Launch]]], refuse_ms: int, start_timeout_ms: int
     ) -> None:
-        self.link.going_on()
+        self.link.check_running()
         task_ids = [task.task_id for _, launches in parts for launch in launches for task in launch.tasks]
         if len({offer.agent_id for offer, _ in parts}) < len(parts):
             raise LocalError("accept_gang: two offers are of one agent; use one, and decline the other")
@@ -82,7 +82,7 @@ class OfferBook:
                 self._drop(offer.agent_id, launches)
         if self.link.leader:
             self.known.gangs.watch(task_ids, start_timeout_ms)
-            self.link.tell(message)
+            self.link.send_to_leader(message)
 
     def _drop(self, agent: AgentId, operations: Sequence[Launch]) -> None:
         """Drop the launches locally: without a master the offers are invalid, and no update would ever arrive."""
@@ -101,10 +101,10 @@ class OfferBook:
                 self.requests.defer("on_update", status)
 
     def decline(self, offers: Sequence[Offer | OfferId], refuse_ms: int, why: str) -> None:
-        self.link.going_on()
+        self.link.check_running()
         ids = tuple(i for i in map(_offer_id, offers) if self.offers.pop(i, None) is not None)
         if ids:
-            self.link.tell(Decline(self.link.framework_id, ids, Filters(refuse_ms), why[:MAX_WHY_LENGTH]))
+            self.link.send_to_leader(Decline(self.link.framework_id, ids, Filters(refuse_ms), why[:MAX_WHY_LENGTH]))
 
     @handles(Offers, sender=Sender.LEADER)
     def on_offers(self, ctx: Context, sender: Address, message: Offers) -> None:
@@ -128,7 +128,7 @@ class OfferBook:
         have no update yet."""
         ids = tuple(i for i in message.offer_ids if self.offers.pop(i, None) is not None)
         if len(ids) < len(message.offer_ids):
-            self.known.ask_about_launched(ctx)
+            self.known.reconcile_staging(ctx)
         if ids:
             self.link.call(ctx, "on_rescinded", ids)
 
@@ -139,8 +139,8 @@ class OfferBook:
         reason = _REASONS.get(status.state, "unknown")
         self.requests.operations.pop(status.operation_id, None)
         result = OperationResult(status.operation_id, not reason, reason, status.text)
-        if not self.link.silent() and self.link.call(ctx, "on_operation", result) and status.version:
-            self.link.tell(AcknowledgeOperation(self.link.framework_id, status.agent_id, status.version))
+        if not self.link.is_stopping() and self.link.call(ctx, "on_operation", result) and status.version:
+            self.link.send_to_leader(AcknowledgeOperation(self.link.framework_id, status.agent_id, status.version))
 
     @handles(InverseOffers, sender=Sender.LEADER)
     def on_inverse_offers(self, ctx: Context, _sender: Address, message: InverseOffers) -> None:
@@ -151,13 +151,13 @@ class OfferBook:
         return offers == before or self.link.call(ctx, "on_inverse_offers", offers)
 
     def answer_inverse_offer(self, agent_id: AgentId, accept: bool) -> None:
-        self.link.going_on()
-        self.link.tell(AnswerInverseOffer(self.link.framework_id, agent_id, accept))
+        self.link.check_running()
+        self.link.send_to_leader(AnswerInverseOffer(self.link.framework_id, agent_id, accept))
 
-    def void_offers(self, ctx: Context) -> bool:
+    def rescind_all(self, ctx: Context) -> bool:
         ids = tuple(self.offers)
         self.offers.clear()
-        return not ids or self.link.silent() or self.link.call(ctx, "on_rescinded", ids)
+        return not ids or self.link.is_stopping() or self.link.call(ctx, "on_rescinded", ids)
 
 
 def _offer_id(offer: Offer | OfferId) -> OfferId:

@@ -25,15 +25,44 @@ from ...protocol.messages.scheduler import (
 from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
-from .instructions import RecentInstructions
 from .link import Link
 
+MAX_INSTRUCTIONS = 1_000
+MAX_ANSWERS_BYTES = 16 << 20
+"""Limits on the remembered instructions, and on the data of their answers. The oldest are forgotten first."""
 MAX_OPERATIONS = 10_000
 """Limit on pending operations, and separately on pending file reads."""
 MAX_AGENTS = 100_000
 """Limit on cached agent addresses; beyond it the oldest is evicted."""
 ANSWER_LIMIT_US = 60 * SECOND_US
 """Timeout of an operation or a file read."""
+
+
+# Deduplicates operators' instructions, which are retried until they are answered. Pure.
+#
+# Without it, a retried rollback would be rolled back again, and a retried `apply` could undo a later `remove`.
+
+
+class RecentInstructions:
+    """The latest instructions of this run, each with its answer once there is one."""
+
+    def __init__(self) -> None:
+        self.answers: dict[OperationId, InstructionDone | None] = {}
+        self._size_bytes = 0
+
+    def note(self, operation_id: OperationId, answer: InstructionDone | None = None) -> None:
+        """Remember an instruction, or its answer. A refused instruction is forgotten, so it may be tried again."""
+        self._forget(operation_id)
+        if answer is None or answer.ok:
+            self.answers[operation_id] = answer
+            self._size_bytes += 0 if answer is None else len(answer.data)
+        while len(self.answers) > MAX_INSTRUCTIONS or self._size_bytes > MAX_ANSWERS_BYTES:
+            self._forget(next(iter(self.answers)))
+
+    def _forget(self, operation_id: OperationId) -> None:
+        answer = self.answers.pop(operation_id, None)
+        if answer is not None:
+            self._size_bytes -= len(answer.data)
 
 
 class Requests:
@@ -70,7 +99,7 @@ class Requests:
 
     def _ask_for_file(self, call: str, agent_id: AgentId, message: ReadFile | WriteFile) -> None:
         """Send a file request directly to the agent; the reply goes to `on_file`."""
-        self.link.going_on()
+        self.link.check_running()
         self._reads_asked += 1
         asked = message.operation_id or OperationId(f"read-{self._reads_asked}")
         if asked not in self.reads and len(self.reads) >= MAX_OPERATIONS:
@@ -99,23 +128,23 @@ class Requests:
         self._ask_for_file("write_file", status.agent_id, message)
 
     def message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes, direct: bool) -> None:
-        self.link.going_on()
+        self.link.check_running()
         message = ToExecutor(self.link.framework_id, agent_id, executor_id, data)
         encoded("message", message)
         node = self.agents.get(agent_id) if direct else None
         if node is not None:
             self.link.ctx.send(address(node, "agent"), message)
         else:
-            self.link.tell(message)
+            self.link.send_to_leader(message)
 
     def shutdown(self, agent_id: AgentId, executor_id: ExecutorId) -> None:
-        self.link.going_on()
+        self.link.check_running()
         message = StopExecutor(self.link.framework_id, agent_id, executor_id)
         encoded("shut_down_executor", message)
-        self.link.tell(message)
+        self.link.send_to_leader(message)
 
     def signal(self, status: Status, number: int, operation_id: OperationId) -> None:
-        self.link.going_on()
+        self.link.check_running()
         if status.executor_id:
             raise LocalError(f"send_signal: executor {status.executor_id!r} runs the task; send it a message instead")
         if not operation_id:
@@ -143,25 +172,25 @@ class Requests:
                 self.link.call(ctx, "on_operation", result)
 
     def query(self, what: str, match: Mapping[str, str], operation_id: OperationId) -> None:
-        self.link.going_on()
+        self.link.check_running()
         question = Query(operation_id, what, dict(match))
         encoded("query", question)
-        self.link.tell(question)
+        self.link.send_to_leader(question)
 
     def order(self, message: SubmitJob | Teardown) -> None:
         """Create or remove another framework; the result goes to `on_operation`. Used by the cron scheduler."""
-        self.link.going_on()
+        self.link.check_running()
         self.expect(message.operation_id)
-        self.link.tell(message)
+        self.link.send_to_leader(message)
 
     def answer(self, instruction: Instruction, ok: bool, reason: str, text: str, data: bytes) -> None:
-        self.link.going_on()
+        self.link.check_running()
         done = InstructionDone(
             self.link.framework_id, instruction.reply_to, instruction.operation_id, ok, reason, text, data
         )
         encoded("answer", done)
         self.instructions.note(done.operation_id, done)
-        self.link.tell(done)
+        self.link.send_to_leader(done)
 
     def take_instruction(self, ctx: Context, master: Address, instruction: Instruction) -> None:
         """Pass a new instruction to the framework. Answer a repeated one as before."""
@@ -171,7 +200,7 @@ class Requests:
         elif (done := self.instructions.answers[instruction.operation_id]) is not None:
             ctx.send(master, replace(done, reply_to=instruction.reply_to))
 
-    def give_up_on_operations(self, ctx: Context) -> None:
+    def expire_operations(self, ctx: Context) -> None:
         late = [i for i, asked_us in self.operations.items() if asked_us + ANSWER_LIMIT_US <= ctx.now_us]
         for operation_id in late:
             del self.operations[operation_id]
@@ -181,7 +210,7 @@ class Requests:
             if not self.link.call(ctx, "on_operation", OperationResult(operation_id, False, "unknown", text)):
                 return
 
-    def give_up_on_reads(self, ctx: Context) -> None:
+    def expire_reads(self, ctx: Context) -> None:
         late = [i for i, (_, asked_us) in self.reads.items() if asked_us + ANSWER_LIMIT_US <= ctx.now_us]
         for operation_id in late:
             del self.reads[operation_id]

@@ -1,24 +1,126 @@
-"""A framework's subscription: leader search, framework id and heartbeats."""
+"""A framework's subscription: leader search, framework id and heartbeats; and its revive, suppress and demand requests,
+which are retried until the master confirms them."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ...protocol.backoff import Repeats
 from ...protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
+from ...protocol.message_sizes import encoded
 from ...protocol.messages.records import SubscriptionRecord
-from ...protocol.messages.scheduler import Heartbeat, Subscribe
-from ...protocol.messages.values import FrameworkInfo
+from ...protocol.messages.scheduler import Heartbeat, RequestDemand, Revive, Subscribe, Suppress
+from ...protocol.messages.values import Demand, FrameworkInfo
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..leader_search import LeaderSearch
 from .link import Link
-from .role_requests import RoleRequests
 
+CHANGE_REPEAT_US = 2 * SECOND_US
+CHANGE_REPEAT_MAX_US = 60 * SECOND_US
+"""The first and the longest retry interval of revive, suppress and demand requests."""
+DEMAND = Role("")
+"""A pseudo-role that represents the demands among the unconfirmed roles."""
 SUBSCRIPTION = "subscription"
 """Key of the record that holds the framework's id."""
 HEARTBEAT_US = 15 * SECOND_US
 """A master that is silent for this long is probed, and is considered lost after the same time again (Mesos:
 DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
+
+
+class RoleRequests:
+    """The role states and demands that the author requested, and which of them are unconfirmed."""
+
+    def __init__(self, link: Link) -> None:
+        self.link = link
+        self.suppressed: dict[Role, None] = {}
+        self.demands: tuple[Demand, ...] = ()
+        #: Unconfirmed role (or DEMAND) -> id of the latest request about it.
+        self._unconfirmed: dict[Role, OperationId] = {}
+        self.times: Repeats[Role] = Repeats(CHANGE_REPEAT_US, CHANGE_REPEAT_MAX_US)
+        self._has_unsent = False
+        """Whether roles were revived or suppressed while disconnected."""
+        self._asked = 0
+
+    def revive(self, roles: Sequence[Role]) -> None:
+        self.link.check_running()
+        for role in roles or tuple(self.suppressed):
+            self.suppressed.pop(role, None)
+        self.link.send_to_leader(
+            Revive(self.link.framework_id, tuple(roles), self._operation(roles or self._own_roles()))
+        )
+
+    def suppress(self, roles: Sequence[Role]) -> None:
+        self.link.check_running()
+        roles = tuple(roles)
+        self.suppressed.update(dict.fromkeys(roles or self._own_roles()))
+        self.link.send_to_leader(Suppress(self.link.framework_id, roles, self._operation(roles or self._own_roles())))
+
+    def request_demand(self, demands: Sequence[Demand]) -> None:
+        self.link.check_running()
+        wanted = tuple(demands)
+        encoded("request_demand", RequestDemand(self.link.framework_id, wanted))
+        self.demands = wanted
+        self.link.send_to_leader(RequestDemand(self.link.framework_id, self.demands, self._operation((DEMAND,))))
+
+    def _own_roles(self) -> tuple[Role, ...]:
+        return tuple(Role(role) for role in self.link.author.roles)
+
+    def _operation(self, roles: Sequence[Role], again: bool = False) -> OperationId:
+        """The operation id for the next request about these roles, which is retried until the master confirms it. While
+        disconnected, the request is deferred until after the subscription."""
+        if not self.link.leader:
+            self._has_unsent = self._has_unsent or roles != (DEMAND,)
+            return OperationId("")
+        self._asked += 1
+        operation_id = OperationId(f"driver-{self._asked}")
+        for role in roles:
+            self._unconfirmed[role] = operation_id
+            if not again:
+                self.times.expect(role, self.link.ctx.now_us)
+        return operation_id
+
+    def forget(self) -> None:
+        """Stop waiting for confirmations."""
+        self._unconfirmed.clear()
+        self.times.clear()
+
+    def confirmed(self, operation_id: OperationId) -> bool:
+        """Whether the id confirms a request, which ends its retries. A newer request for the role is still retried."""
+        if not operation_id.startswith("driver-"):
+            return False
+        for role in [role for role, asked in self._unconfirmed.items() if asked == operation_id]:
+            del self._unconfirmed[role]
+            self.times.settle(role)
+        return True
+
+    def repeat(self, ctx: Context) -> None:
+        """Resend the current state of everything that the master has not confirmed."""
+        due = self.times.due(ctx.now_us)
+        if DEMAND in due:
+            ctx.send(
+                self.link.leader,
+                RequestDemand(self.link.framework_id, self.demands, self._operation((DEMAND,), again=True)),
+            )
+        self._send_roles(ctx, [role for role in due if role != DEMAND], again=True)
+
+    def _send_roles(self, ctx: Context, roles: Sequence[Role], again: bool) -> None:
+        """Send the master which of `roles` are suppressed and which are not."""
+        quiet = tuple(role for role in roles if role in self.suppressed)
+        loud = tuple(role for role in roles if role not in self.suppressed)
+        if quiet:
+            ctx.send(self.link.leader, Suppress(self.link.framework_id, quiet, self._operation(quiet, again)))
+        if loud:
+            ctx.send(self.link.leader, Revive(self.link.framework_id, loud, self._operation(loud, again)))
+
+    def send_pending(self, ctx: Context) -> None:
+        """After connecting, send the changes made while disconnected: the accepted Subscribe may predate them."""
+        self.link.ctx = ctx
+        if self.demands:
+            ctx.send(self.link.leader, RequestDemand(self.link.framework_id, self.demands, self._operation((DEMAND,))))
+        if self._has_unsent:
+            self._has_unsent = False
+            self._send_roles(ctx, self._own_roles(), again=False)
 
 
 class Subscription:
@@ -57,17 +159,17 @@ class Subscription:
         ctx.send(self.search.current, subscribe)
         ctx.set_timer("subscribe", self.search.pause_us(ctx.rng))
 
-    def keep_id(self, ctx: Context, framework_id: FrameworkId) -> None:
+    def persist_id(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Persist the framework id, before anything that depends on it is sent."""
         self.link.framework_id = self.link.author.framework_id = framework_id
         ctx.persist(SUBSCRIPTION, self.record())
 
-    def begin_to_listen(self, ctx: Context) -> None:
+    def start_heartbeats(self, ctx: Context) -> None:
         """Start monitoring the leader that was just found."""
         self.heard_us, self._probed_us = ctx.now_us, 0
         ctx.set_timer("heartbeat", HEARTBEAT_US)
 
-    def is_heard(self, ctx: Context) -> bool:
+    def check_heartbeat(self, ctx: Context) -> bool:
         """Probe the leader if it has been silent. Returns False if it did not reply: it may have stepped down, and its
         notice may have been lost although the link is up."""
         if self._probed_us and self.heard_us < self._probed_us:

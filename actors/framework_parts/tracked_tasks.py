@@ -1,10 +1,12 @@
-"""A framework's non-terminal tasks: their updates, kills and reconciliation."""
+"""A framework's non-terminal tasks: their updates, kills and reconciliation, and the shared fate of gangs."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
-from ...protocol.backoff import Repeats
+import msgspec
+
+from ...protocol.backoff import Backoff, Repeats
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
 from ...protocol.message_sizes import encoded
@@ -13,13 +15,18 @@ from ...protocol.messages.values import Launch, Status, Task
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ..actor import SECOND_US, Context, handles
+from ..composition import timer
 from ..framework import KnownTask
-from .gangs import Gangs
 from .link import Link
-from .reconciliation import ReconcileRun
 from .requests import Requests
 from .update_dedup import Deliveries
 
+_BREAKING = (TERMINAL - {TaskState.FINISHED}) | {TaskState.UNKNOWN, TaskState.UNREACHABLE}
+FIRST_PAUSE_US = 2_000_000
+MAX_PAUSE_US = 60_000_000
+MAX_TASKS_A_MESSAGE = 1_000
+"""A larger request is split into several messages."""
+Question = tuple[tuple[TaskId, AgentId], ...]
 MAX_TASKS = 1_000_000
 """Tasks of one framework that have not ended (the master's own default limit)."""
 MAX_OVER = 10_000
@@ -31,6 +38,99 @@ SILENCE_US = 15 * SECOND_US
 """A task that has had no update this long after its launch is reconciled."""
 RECONCILE_EVERY_US = 900 * SECOND_US
 """(Mesos docs/reconciliation.md: about every 15 minutes.)"""
+
+
+class _Gang(msgspec.Struct, eq=False):
+    name: str
+    live: dict[TaskId, None]
+    starting: set[TaskId]
+
+
+class Gangs:
+    """The gangs that have a task which has not ended. `kill` kills one task."""
+
+    def __init__(self, link: Link, kill: Callable[[TaskId], None]) -> None:
+        self._link = link
+        self._kill = kill
+        self.of_task: dict[TaskId, _Gang] = {}
+        self._starting: dict[str, _Gang] = {}
+        self._count = 0
+
+    def watch(self, task_ids: Collection[TaskId], start_timeout_ms: int) -> None:
+        """Treat these tasks as one gang from now on."""
+        self._link.check_running()
+        if task_ids:
+            self._count += 1
+            gang = _Gang(str(self._count), dict.fromkeys(task_ids), set(task_ids))
+            self.of_task.update(dict.fromkeys(task_ids, gang))
+            self._starting[gang.name] = gang
+            self._link.ctx.set_timer(f"gang:{gang.name}", start_timeout_ms * 1_000)
+
+    def note(self, ctx: Context, status: Status) -> None:
+        """Process an update, before the author sees it."""
+        gang = self.of_task.get(status.task_id)
+        if gang is None:
+            return
+        if status.state in (TaskState.RUNNING, TaskState.FINISHED):
+            gang.starting.discard(status.task_id)
+            if not gang.starting and self._starting.pop(gang.name, None) is not None:
+                ctx.cancel_timer(f"gang:{gang.name}")
+        if status.state in TERMINAL or status.state is TaskState.UNKNOWN:
+            del gang.live[status.task_id], self.of_task[status.task_id]
+        if status.state in _BREAKING:
+            self._break(ctx, gang)
+
+    @timer("gang")
+    def start_timed_out(self, ctx: Context, name: str) -> None:
+        if (gang := self._starting.get(name)) is not None:
+            ctx.warn("gang_start_timed_out", tasks=len(gang.live), not_started=min(gang.starting))
+            self._break(ctx, gang)
+
+    def _break(self, ctx: Context, gang: _Gang) -> None:
+        if self._starting.pop(gang.name, None):
+            ctx.cancel_timer(f"gang:{gang.name}")
+        self._link.ctx = ctx
+        for task_id in gang.live:
+            self.of_task.pop(task_id, None)
+            if not self._link.is_stopping():
+                self._kill(task_id)
+
+
+# One run of explicit reconciliation: the tasks that still need a reply, and when to retry.
+#
+# The algorithm of Mesos docs/reconciliation.md: ask about all non-terminal tasks, remove those that get an update, and
+# retry with truncated exponential back-off until none remain; one run at a time. Retries are needed because a master
+# does not reply while it waits for an agent to return.
+
+
+class ReconcileRun:
+    """`remaining` maps each task that has had no update during this run to its agent (empty if unknown)."""
+
+    def __init__(self) -> None:
+        self.remaining: dict[TaskId, AgentId] = {}
+        self.pauses = Backoff(FIRST_PAUSE_US, MAX_PAUSE_US)
+        """Pauses between retries, in microseconds."""
+
+    def start(self, tasks: Mapping[TaskId, AgentId]) -> None:
+        """Start a run with these tasks, replacing any run in progress."""
+        self.remaining = dict(tasks)
+        self.pauses.reset()
+
+    def add(self, tasks: Mapping[TaskId, AgentId]) -> None:
+        """Add tasks to the run."""
+        self.remaining.update(tasks)
+        self.pauses.reset()
+
+    def remove(self, task_id: TaskId) -> None:
+        """Remove a task that received an update, whatever caused the update."""
+        self.remaining.pop(task_id, None)
+
+    def questions(self) -> list[Question]:
+        """The requests to send now, each small enough for one message."""
+        items = list(self.remaining.items())
+        return [
+            tuple(items[start : start + MAX_TASKS_A_MESSAGE]) for start in range(0, len(items), MAX_TASKS_A_MESSAGE)
+        ]
 
 
 class TrackedTasks:
@@ -52,7 +152,7 @@ class TrackedTasks:
         self.gangs = Gangs(link, lambda task_id: self.kill(task_id, AgentId(""), -1, OperationId("")))
 
     def kill(self, task_id: TaskId, agent_id: AgentId, grace_ms: int, operation_id: OperationId) -> None:
-        self.link.going_on()
+        self.link.check_running()
         if task_id not in self.kills and len(self.kills) >= MAX_TASKS:
             raise LocalError(f"kill: more than {MAX_TASKS} kills of tasks that have not ended")
         known = self.tasks.get(task_id)
@@ -67,10 +167,10 @@ class TrackedTasks:
         self.requests.expect(operation_id)
         self.kills[task_id] = message
         self.kill_times.expect(task_id, self.link.ctx.now_us)
-        self.link.tell(message)
+        self.link.send_to_leader(message)
 
     def acknowledge(self, status: Status) -> None:
-        self.link.going_on()
+        self.link.check_running()
         self._acknowledge(self.link.ctx, status)
 
     def _acknowledge(self, ctx: Context, status: Status) -> None:
@@ -84,23 +184,23 @@ class TrackedTasks:
                 )
 
     def reconcile(self, tasks: Mapping[TaskId, AgentId] | None) -> None:
-        self.link.going_on()
+        self.link.check_running()
         if tasks is None:
-            self.link.tell(Reconcile(self.link.framework_id))
+            self.link.send_to_leader(Reconcile(self.link.framework_id))
             return
         if len(self.reconciling.remaining) + len(tasks) > MAX_TASKS:
             raise LocalError(f"reconcile: more than {MAX_TASKS} tasks without an answer")
         self.reconciling.add(tasks)
-        self.ask_again(self.link.ctx)
+        self.send_reconciliation(self.link.ctx)
 
-    def ask_again(self, ctx: Context) -> None:
+    def send_reconciliation(self, ctx: Context) -> None:
         """Send the requests of the current reconciliation run, and schedule the retry."""
         if self.link.leader and self.reconciling.remaining:
             for question in self.reconciling.questions():
                 ctx.send(self.link.leader, Reconcile(self.link.framework_id, question))
             ctx.set_timer("reconcile", self.reconciling.pauses.next())
 
-    def ask_about_silent_tasks(self, ctx: Context) -> None:
+    def reconcile_silent(self, ctx: Context) -> None:
         late = []
         for task_id, launched_us in self.silent.items():
             if launched_us + SILENCE_US > ctx.now_us:
@@ -113,13 +213,13 @@ class TrackedTasks:
         }
         if asked:
             self.reconciling.add(asked)
-            self.ask_again(ctx)
+            self.send_reconciliation(ctx)
 
-    def ask_about_launched(self, ctx: Context) -> None:
+    def reconcile_staging(self, ctx: Context) -> None:
         """Reconcile all launched tasks without an update now: an Accept may have been lost or refused."""
         silent = {t: known.agent_id for t, known in self.tasks.items() if known.state is TaskState.STAGING}
         self.reconciling.add(silent)
-        self.ask_again(ctx)
+        self.send_reconciliation(ctx)
 
     @handles(Update, sender=Sender.LEADER)
     def on_update(self, ctx: Context, sender: Address, message: Update) -> None:
@@ -132,7 +232,7 @@ class TrackedTasks:
             if self.deliveries.is_acknowledged(status.update_id):
                 self._acknowledge(ctx, status)
             return
-        if self._is_old_news(status):
+        if self._is_stale(status):
             self._acknowledge_once(ctx, status)
             return
         self.note_status(status)
@@ -141,7 +241,7 @@ class TrackedTasks:
         if self.link.call(ctx, "on_update", status) and not self.link.author.manual_acknowledge:
             self._acknowledge_once(ctx, status)
 
-    def _is_old_news(self, status: Status) -> bool:
+    def _is_stale(self, status: Status) -> bool:
         """Whether the update is stale: a repeated reconciliation reply about a task that has since ended, or an update
         from before an end that reconciliation has already reported."""
         if status.update_id:
@@ -159,7 +259,7 @@ class TrackedTasks:
             self._acknowledge(ctx, status)
 
     def note_status(self, status: Status) -> None:
-        self.reconciling.heard_of(status.task_id)
+        self.reconciling.remove(status.task_id)
         self.silent.pop(status.task_id, None)
         if status.state in TERMINAL or status.state is TaskState.UNKNOWN:
             self.tasks.pop(status.task_id, None)
@@ -176,7 +276,7 @@ class TrackedTasks:
         """Start reconciling all non-terminal tasks, and schedule the next run."""
         pending = {task_id: agent for task_id, agent in self.reconciling.remaining.items() if task_id not in self.tasks}
         self.reconciling.start(pending | {task_id: known.agent_id for task_id, known in self.tasks.items()})
-        self.ask_again(ctx)
+        self.send_reconciliation(ctx)
         ctx.set_timer("reconcile-all", SECOND_US if ctx.sometimes("framework-reconciles-soon") else RECONCILE_EVERY_US)
 
     def check_launch(self, operations: Sequence[Launch]) -> list[Task]:

@@ -1,16 +1,19 @@
-"""Frameworks: subscription, failover, and deadlines for coming back.
+"""Frameworks: subscription, failover, deadlines for coming back, and removal.
 
 Unlike in Mesos, frameworks and their failover deadlines are in the registry, so they survive the master (MESOS-1719,
-MESOS-4659). Source otherwise: Mesos src/master/master.cpp `subscribe`, `_failoverFramework`.
+MESOS-4659). Source otherwise: Mesos src/master/master.cpp `subscribe`, `_failoverFramework`, `removeFramework`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
+from itertools import islice
 
 from msgspec.structs import replace
 
 from ...protocol.ids import Address, FrameworkId, Node, Principal
+from ...protocol.messages.agents import ShutdownFramework
+from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ...protocol.messages.registry import (
     AdmitFramework,
     Committed,
@@ -20,29 +23,23 @@ from ...protocol.messages.registry import (
     RemoveFramework,
     UpdateFramework,
 )
-from ...protocol.messages.scheduler import (
-    Refused,
-    Subscribe,
-    Subscribed,
-    Teardown,
-    Unsubscribe,
-)
+from ...protocol.messages.scheduler import OperationResult, Refused, Subscribe, Subscribed, Teardown, Unsubscribe
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.ownership import TRUSTED, id_token, may_act_for
 from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation import rules as validation
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
 from ..sharing.principal_limits import items_error
 from .offers import Offers
-from .portions import PortionedWork
-from .proposals import Operation, Request
-from .reconciling import Reconciling
-from .registry_client import RegistryClient, request_of
-from .removals import FrameworkRemovals, unknown_subject
+from .operators import Operators
+from .portions import PortionedWork, Portions
+from .reconciliation import Reconciling
+from .registry_client import Operation, RegistryClient, Request, request_of
 from .sessions import Sessions
 from .tables.entries import FrameworkEntry
-from .tables.term_tables import TermTables
+from .tables.term_tables import TermPart, TermTables
 
 RECORD_AFTER_US = 10 * SECOND_US
 """Delay before a failover deadline is persisted: most frameworks find a new leader sooner, and cost no write."""
@@ -52,8 +49,19 @@ NEW_KEYS_GRACE_US = 30 * SECOND_US
 """The least failover timeout during a rotation of the cluster's key, and for this long after any change of the keys."""
 
 
-class Frameworks:
-    """Frameworks: subscription, failover, disconnection."""
+# Removal of frameworks, and cleanup after their connections.
+#
+# Source: Mesos src/master/master.cpp `removeFramework`.
+
+
+def unknown_subject(request: Request, framework_id: FrameworkId) -> Hashable:
+    """The subject of a write about a framework that this master does not know. It differs per principal, so that
+    another principal's refusal is not sent to the framework's owner, whose subscription may be in flight."""
+    return ("unknown-framework", framework_id, request.principal)
+
+
+class FrameworkRemovals(TermPart):
+    """Removes frameworks, and cleans up after their connections."""
 
     def __init__(
         self,
@@ -62,22 +70,145 @@ class Frameworks:
         portions: PortionedWork,
         sessions: Sessions,
         offers: Offers,
+        operators: Operators,
         reconciling: Reconciling,
-        removals: FrameworkRemovals,
     ) -> None:
-        self.settings = tables.settings
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.journal = tables.journal
-        self.allocator = tables.allocator
-        self.outstanding = tables.outstanding
-        self.backoff = tables.backoff
-        self.backlog = tables.backlog
-        self.timers = tables.timers
-        self.replies = tables.replies
+        super().__init__(tables)
         self.registry = registry
         self.portions = portions
         self.sessions = sessions
+        self.offers = offers
+        self.operators = operators
+        self.reconciling = reconciling
+
+    @handles(Teardown, sender=Sender.OWNER)
+    def on_teardown(self, ctx: Context, sender: Address, message: Teardown) -> None:
+        framework = self.cluster.frameworks.get(message.framework_id)
+        itself = framework is not None and framework.connected and framework.address == sender
+        owns = framework is not None and self.cluster.access.may(ctx.principal, "kill", framework.info)
+        request = request_of(ctx, sender, message)
+        if owns or framework is None:
+            if framework is not None and not itself:
+                ctx.log("torn_down_by_order", framework=message.framework_id, principal=ctx.principal)
+            self.tear_down(ctx, request, message)
+        else:
+            text = f"Framework {message.framework_id} belongs to another principal than '{ctx.principal}'"
+            self.replies.refuse(ctx, sender, message, "unauthorized", text)
+
+    def tear_down(self, ctx: Context, request: Request, message: Teardown) -> None:
+        """Propose the framework's removal on behalf of an authorized requester."""
+        if self.portions.is_removed(message.framework_id):
+            self.refuse_removed(ctx, request)
+            return
+        # The registry decides whether a framework is unknown; see Agents._register_absent.
+        command = RemoveFramework(message.framework_id, ctx.now_us, message.outcome[:MAX_OUTCOME_BYTES])
+        known = message.framework_id in self.cluster.frameworks
+        subject = ("framework", message.framework_id) if known else unknown_subject(request, message.framework_id)
+        self.registry.propose(ctx, subject, command, request)
+
+    @after_commit(RemoveFramework)
+    def framework_removed(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        record = next(r for r in committed.records if isinstance(r, FrameworkRecord))
+        framework = self.cluster.frameworks.get(record.framework_id)
+        askers = {request.sender for request in operation.requests}
+        if framework is not None and framework.connected and framework.address not in askers:
+            refused = Refused("removed", "Framework has been removed", fatal=True)
+            ctx.send(framework.address, refused)
+        self.portions.do(ctx, ("remove", record.framework_id), self._end(ctx, operation, framework, record))
+
+    def _end(
+        self, ctx: Context, operation: Operation, framework: FrameworkEntry | None, record: FrameworkRecord
+    ) -> Portions[None]:
+        """Forget a removed framework, then confirm the removal requests and refuse the others."""
+        if framework is not None:
+            ctx = yield from self._remove(ctx, framework, record)
+        for request in operation.requests:
+            if not isinstance(request.message, Teardown):
+                self.refuse_removed(ctx, request)
+        self.registry.answer_done(ctx, operation)
+
+    @after_refusal(RemoveFramework)
+    def framework_not_removed(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
+        """Remove a framework from the tables if the registry does not know it."""
+        assert isinstance(operation.command, RemoveFramework)
+        framework = self.cluster.frameworks.get(operation.command.framework_id)
+        if refused.reason == "unknown-framework" and framework is not None:
+            record = FrameworkRecord(framework.framework_id, framework.info, removed=True, since_us=ctx.now_us)
+            self.portions.do(ctx, ("remove", framework.framework_id), self._remove(ctx, framework, record))
+        return self.refuse_if_unknown(ctx, operation, refused)
+
+    def refuse_if_unknown(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
+        """Whether the refusal says that the framework is removed, unknown or not theirs; if so, notify requesters."""
+        if refused.reason == "unauthorized":
+            for request in operation.requests:
+                fatal = isinstance(request.message, Subscribe)
+                self.replies.refuse(ctx, request.sender, request.message, refused.reason, refused.text, fatal)
+            return True
+        if refused.reason not in ("removed", "unknown-framework"):
+            return False
+        for request in operation.requests:
+            unknown = f"{refused.text} here: removed long ago, or of another cluster"
+            self.refuse_removed(ctx, request, unknown if refused.reason == "unknown-framework" else refused.text)
+        return True
+
+    def _remove(self, ctx: Context, framework: FrameworkEntry, record: FrameworkRecord) -> Portions[Context]:
+        """Shut the framework down on its agents. Mark its tasks KILLED and free its resources without waiting."""
+        framework_id, size = framework.framework_id, self.portions.portion_of(ctx)
+        self.offers.rescind_silently(ctx, framework)
+        self.cluster.disconnect_framework(framework)
+        self.allocator.set_framework_active(framework_id, False)
+        self.timers.cancel(ctx, f"failover:{framework_id}")
+        self.end_connection(ctx, framework)
+        for agent in self.cluster.agents_of(framework):
+            if agent.connected:
+                ctx.send(agent.address, ShutdownFramework(self.term.number, framework_id))
+        while framework.tasks:
+            for task in list(islice(framework.tasks.values(), size)):
+                if task.state not in TERMINAL:
+                    reason = Reason.FRAMEWORK_REMOVED
+                    self.cluster.change(task, TaskState.KILLED, ctx.now_us, reason, "Framework has been removed")
+                self.cluster.forget_task(task)
+            if framework.tasks:
+                self.cluster.flush()
+                ctx = yield
+        for agent in self.cluster.agents_of(framework):
+            for executor_id in list(agent.executors.get(framework_id, ())):
+                self.cluster.forget_executor(agent, framework_id, executor_id)
+        self.cluster.forget_framework(framework, record)
+        self.offers.schedule_allocation(ctx)
+        self.journal.add(ctx, "framework-removed", record.outcome or "torn down", framework_id=framework_id)
+        ctx.log("framework_removed", framework=framework_id, outcome=record.outcome)
+        return ctx
+
+    def refuse_removed(self, ctx: Context, request: Request, text: str = "Framework has been removed") -> None:
+        """Refuse a request because the framework was removed."""
+        self.replies.refuse(ctx, request.sender, request.message, "removed", text, fatal=True)
+
+    def end_connection(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """Clean up after a framework's connection: it can no longer receive messages or reply."""
+        self.sessions.postponed.forget(framework.framework_id)
+        self.backoff.left(framework.framework_id, framework.info.principal)
+        self.reconciling.backlog.forget(framework.framework_id)
+        text = f"Framework {framework.framework_id} went away before it answered"
+        for operation_id, asker in self.operators.instructions.pop(framework.framework_id, {}).items():
+            ctx.send(asker, OperationResult(operation_id, False, "unavailable", text))
+
+
+class Frameworks(TermPart):
+    """Frameworks: subscription, failover, disconnection."""
+
+    def __init__(
+        self,
+        tables: TermTables,
+        registry: RegistryClient,
+        portions: PortionedWork,
+        offers: Offers,
+        reconciling: Reconciling,
+        removals: FrameworkRemovals,
+    ) -> None:
+        super().__init__(tables)
+        self.registry = registry
+        self.portions = portions
         self.offers = offers
         self.reconciling = reconciling
         self.removals = removals
@@ -107,7 +238,7 @@ class Frameworks:
         self._arm_failover(ctx, entry)
 
     @timer("recovered")
-    def not_back_yet(self, ctx: Context, rest: str) -> None:
+    def persist_deadline(self, ctx: Context, rest: str) -> None:
         """Persist the deadline of a framework that has not reconnected soon after a leader change, so that the deadline
         survives the next leader change."""
         framework = self.cluster.frameworks.get(FrameworkId(rest))
@@ -272,7 +403,7 @@ class Frameworks:
     def framework_denied(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
         if refused.reason in ("full", "invalid"):
             self._take_teardowns(ctx, operation)
-        return self.removals.told_unknown(ctx, operation, refused)
+        return self.removals.refuse_if_unknown(ctx, operation, refused)
 
     def _take_teardowns(self, ctx: Context, operation: Operation) -> None:
         """Propose the teardowns that have waited for an update, before the framework can begin another."""
@@ -309,13 +440,13 @@ class Frameworks:
         else:
             framework.registered_us = ctx.now_us
         self.timers.cancel(ctx, f"failover:{framework.framework_id}")
-        self.offers.use_roles(ctx, framework)
+        self.offers.update_roles(ctx, framework)
         self.backoff.joined(framework.framework_id, framework.info.principal)
-        self.offers.settle_offers(ctx, framework)
+        self.offers.update_eligibility(ctx, framework)
         ctx.send(sender, answer)
-        self.backlog.replay(framework)
-        self.reconciling.want_answers(ctx)
-        self.offers.want_allocation(ctx)
+        self.reconciling.backlog.replay(framework)
+        self.reconciling.schedule_answers(ctx)
+        self.offers.schedule_allocation(ctx)
         cause = f"'{framework.info.name}' of '{framework.info.principal}' connected"
         self.journal.add(ctx, "framework-subscribed", cause, framework_id=framework.framework_id)
         ctx.log("framework_subscribed", framework=framework.framework_id, sender=sender, name=framework.info.name)
@@ -330,7 +461,7 @@ class Frameworks:
         if framework is not None and may_act_for(framework.info.principal, ctx.principal):
             self.disconnect(ctx, framework)
 
-    def frameworks_away(self, ctx: Context, node: Node) -> None:
+    def disconnect_node(self, ctx: Context, node: Node) -> None:
         """The link with a process ended: its frameworks have their failover timeout to come back."""
         for framework in list(self.cluster.frameworks_on.get(node, ())):
             self.disconnect(ctx, framework)
@@ -349,7 +480,7 @@ class Frameworks:
         self.journal.add(ctx, "framework-disconnected", cause, framework_id=framework.framework_id)
         ctx.log("framework_disconnected", framework=framework.framework_id)
         self._start_failover(ctx, framework)
-        self.offers.want_allocation(ctx)
+        self.offers.schedule_allocation(ctx)
 
     def _start_failover(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Start the failover timeout: persist the deadline, or remove the framework."""

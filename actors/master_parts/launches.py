@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from ...protocol.access import command_of
 from ...protocol.ids import AgentId, ExecutorId, Role
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
-from ...protocol.messages.capabilities import SECRETS_CAPABILITY
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
 from ...protocol.messages.secrets import SecretValue
@@ -27,21 +27,18 @@ from ...protocol.resources.remainder import Remainder
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation import rules as validation
-from ...protocol.validation.checks import unsupported_error
 from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
 from ...protocol.validation.task_queue import queue_error, whole_queues
 from ..actor import Context, Send, handles
 from ..allocator.interface import Allocation
-from ..reservations.master_operations import ResourceOperations
-from ..reservations.rules import shared_volumes_error
-from ..sharing.sites import KIND_LABEL
+from ..reservations.master_operations import ResourceOperations, shared_volumes_error
+from ..sharing.victims import KIND_LABEL
 from .offers import Offers
-from .postponed import Begun
 from .reconciliation import known
-from .sessions import Sessions
+from .sessions import PartialLaunch, Sessions
 from .tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
 from .tables.offer_table import offers_error
-from .tables.term_tables import TermTables
+from .tables.term_tables import TermPart, TermTables
 
 TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""
@@ -51,50 +48,37 @@ OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
 
 _NOTHING = Resources()
-_VOIDED = {
+_RESCINDED = {
     "agent-lost": (Reason.AGENT_REMOVED, "Agent removed"),
     "agent-not-ready": (Reason.CONTAINER_LAUNCH_FAILED, "Agent launches nothing now; see `mesos-actor agents`"),
     "disconnected": (Reason.AGENT_DISCONNECTED, "Agent disconnected"),
 }
 
 
-class _Grant:
+class _Grant(msgspec.Struct, eq=False):
     """The offers that an accept uses, no longer outstanding: their agent, their role, and what is left of them."""
 
-    __slots__ = ("agent", "offered", "origin", "rest", "role")
-
-    def __init__(self, agent: AgentEntry, role: Role, rest: Resources) -> None:
-        self.agent = agent
-        self.role = role
-        self.offered = self.rest = rest
-        self.origin: LaunchOrigin | None = None
+    agent: AgentEntry
+    role: Role
+    offered: Resources
+    rest: Resources
+    origin: LaunchOrigin | None = None
 
 
-class _Void:
+class _Rejection(msgspec.Struct, eq=False):
     """Why an accept launches nothing, and the agent it was about, as far as that is known."""
 
-    __slots__ = ("agent_id", "reason", "state", "text")
-
-    def __init__(self, agent_id: AgentId, reason: Reason, text: str, state: TaskState = TaskState.DROPPED) -> None:
-        self.state = state
-        self.agent_id = agent_id
-        self.reason = reason
-        self.text = text
+    agent_id: AgentId
+    reason: Reason
+    text: str
+    state: TaskState = TaskState.DROPPED
 
 
-class Launches:
+class Launches(TermPart):
     """Validates accepts and launches or refuses their tasks. Large accepts are processed in portions."""
 
     def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers, operations: ResourceOperations) -> None:
-        self.settings = tables.settings
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.journal = tables.journal
-        self.allocator = tables.allocator
-        self.outstanding = tables.outstanding
-        self.backoff = tables.backoff
-        self.timers = tables.timers
-        self.replies = tables.replies
+        super().__init__(tables)
         self.sessions = sessions
         self.offers = offers
         self.operations = operations
@@ -108,28 +92,28 @@ class Launches:
             and self.sessions.catching_up != framework.framework_id
             and not self.sessions.postponed.has_room(framework.framework_id, self.sessions.team_of(framework))
         ):
-            self.offers.give_back(ctx, framework, message.offer_ids)
+            self.offers.release(ctx, framework, message.offer_ids)
             text = f"Too many accepts of more than {room} tasks are under way: send this one again later"
             self.replies.refuse(ctx, framework.address, message, "full", text)
             return
         problem = offers_error(message.offer_ids, framework.framework_id, self.outstanding)
         if problem is None:
-            self.use(ctx, framework, message, room)
+            self.launch_on_offers(ctx, framework, message, room)
             return
-        void = self._void(framework, message, problem)
-        self.offers.give_back(ctx, framework, message.offer_ids)
-        later = self._go_through(ctx, framework, message.operations, room, void)
+        rejection = self._rejection(framework, message, problem)
+        self.offers.release(ctx, framework, message.offer_ids)
+        later = self._apply_operations(ctx, framework, message.operations, room, rejection)
         if later:
-            self.sessions.go_on_later(ctx, framework, replace(message, operations=later))
+            self.sessions.postpone_rest(ctx, framework, replace(message, operations=later))
 
-    def use(self, ctx: Context, framework: FrameworkEntry, message: Accept, room: int) -> None:
+    def launch_on_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept, room: int) -> None:
         """Launch tasks on validated offers, and return the unused resources."""
-        grant = self._take(ctx, framework, message)
+        grant = self._take_offers(ctx, framework, message)
         agent_id, role = grant.agent.agent_id, grant.role
-        later = self._go_through(ctx, framework, message.operations, room, grant)
+        later = self._apply_operations(ctx, framework, message.operations, room, grant)
         offered, rest = grant.offered, grant.rest
         refuse_us = validation.refuse_us(message.filters)
-        if rest is offered or not self.backoff.is_at_ease(framework.framework_id):
+        if rest is offered or not self.backoff.is_clear(framework.framework_id):
             self.offers.answered(ctx, framework, rest is not offered, refuse_us)
         if rest is not offered and (used := offered - rest):
             self.cluster.hold(grant.agent, framework.framework_id, role, used)
@@ -138,16 +122,17 @@ class Launches:
             allocation = Allocation(framework.framework_id, agent_id, role, rest)
             offer = self.outstanding.issue(allocation, grant.agent.info, (), ctx.now_us, is_accepted=True)
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
-            self.sessions.go_on_later(ctx, framework, replace(message, offer_ids=(offer.offer_id,), operations=later))
+            self.sessions.postpone_rest(ctx, framework, replace(message, offer_ids=(offer.offer_id,), operations=later))
         elif rest:
             until_us = ctx.now_us + refuse_us if refuse_us else 0
             self.allocator.recover(framework.framework_id, agent_id, role, rest, until_us)
-            self.offers.want_allocation(ctx)
+            self.offers.schedule_allocation(ctx)
 
-    def rehearse(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> str:
+    def dry_run_error(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> str:
         """The first error that launching on these validated offers would meet; empty if none. Changes nothing."""
         offers = [found.offer for found in map(self.outstanding.get, message.offer_ids) if found is not None]
-        grant = _Grant(self.cluster.agents[offers[0].agent_id], offers[0].role, total(one.resources for one in offers))
+        offered = total(one.resources for one in offers)
+        grant = _Grant(self.cluster.agents[offers[0].agent_id], offers[0].role, offered, offered)
         executors = self._executors(framework, grant.agent)
         for launch in message.operations:
             if any(task.queued for task in launch.tasks):
@@ -161,40 +146,42 @@ class Launches:
         self, ctx: Context, framework: FrameworkEntry, message: Accept, state: TaskState, reason: Reason, text: str
     ) -> None:
         """Report every task of the accept in the terminal `state`, and release its offers."""
-        void = _Void(self._void(framework, message, text).agent_id, reason, text, state)
-        if self.offers.give_back(ctx, framework, message.offer_ids):
+        rejection = _Rejection(self._rejection(framework, message, text).agent_id, reason, text, state)
+        if self.offers.release(ctx, framework, message.offer_ids):
             self.offers.answered(ctx, framework, used=False, refuse_us=0)
-        self._go_through(ctx, framework, message.operations, MAX_GANG_TASKS, void)
+        self._apply_operations(ctx, framework, message.operations, MAX_GANG_TASKS, rejection)
 
-    def _take(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
+    def _take_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
         """Remove the accepted offers. Returns their sum."""
         taken = [one for one in map(self.outstanding.take, message.offer_ids) if one is not None]
         offers = [outstanding.offer for outstanding in taken]
         first = offers[0]
         resources = first.resources if len(offers) == 1 else total(offer.resources for offer in offers)
-        grant = _Grant(self.cluster.agents[first.agent_id], first.role, resources)
+        grant = _Grant(self.cluster.agents[first.agent_id], first.role, resources, resources)
         if self.term.keeps_history:
             offered_us = taken[0].expires_us - self.outstanding.timeout_us
             grant.origin = _launch_origin(ctx, framework, first.offer_id, offered_us)
         return grant
 
-    def _void(self, framework: FrameworkEntry, message: Accept, problem: str) -> _Void:
+    def _rejection(self, framework: FrameworkEntry, message: Accept, problem: str) -> _Rejection:
         """The error to report for each task of an accept whose offers are invalid."""
-        void = _Void(AgentId(""), Reason.INVALID_OFFERS, f"Task launched with invalid offers: {problem}")
+        rejection = _Rejection(AgentId(""), Reason.INVALID_OFFERS, f"Task launched with invalid offers: {problem}")
         for offer_id in message.offer_ids:
-            void.reason, void.text = _VOIDED.get(self.outstanding.void_reason(offer_id), (void.reason, void.text))
+            rejection.reason, rejection.text = _RESCINDED.get(
+                self.outstanding.void_reason(offer_id), (rejection.reason, rejection.text)
+            )
             outstanding = self.outstanding.get(offer_id)
             if outstanding is not None and outstanding.framework_id == framework.framework_id:
-                void.agent_id = outstanding.offer.agent_id
-        return void
+                rejection.agent_id = outstanding.offer.agent_id
+        return rejection
 
-    def _go_through(
+    def _apply_operations(
         self,
         ctx: Context,
         framework: FrameworkEntry,
         operations: Sequence[Launch],
         room: int,
-        place: _Grant | _Void,
+        place: _Grant | _Rejection,
     ) -> tuple[Launch, ...]:
         """Launch or refuse the first `room` tasks, and reply to every completed operation. Returns the operations left
         for a later turn."""
@@ -202,7 +189,7 @@ class Launches:
             if launch.preceded_by is not None:
                 if not room:
                     return tuple(operations[at:])
-                self._convert(ctx, framework, place, launch.preceded_by)
+                self._apply_resource_operation(ctx, framework, place, launch.preceded_by)
                 room = max(0, room - OPERATION_COST)
             tasks = launch.tasks
             if len(tasks) > room and not (room and tasks[0].group and len(tasks) <= MAX_GROUP_TASKS):
@@ -216,19 +203,19 @@ class Launches:
             else:
                 refused, text = self._drop(ctx, framework, place, tasks)
             if len(tasks) < len(launch.tasks):
-                return (Begun.of(launch, len(tasks), refused, text), *operations[at + 1 :])
+                return (PartialLaunch.of(launch, len(tasks), refused, text), *operations[at + 1 :])
             if launch.operation_id:
-                begun = Begun.of(launch, len(tasks), refused, text)
+                begun = PartialLaunch.of(launch, len(tasks), refused, text)
                 text = begun.text if isinstance(place, _Grant) else text
                 result = OperationResult(launch.operation_id, not text, "invalid" if text else "", text)
                 ctx.send(framework.address, result)
         return ()
 
-    def _convert(
-        self, ctx: Context, framework: FrameworkEntry, place: _Grant | _Void, operation: ResourceOperation
+    def _apply_resource_operation(
+        self, ctx: Context, framework: FrameworkEntry, place: _Grant | _Rejection, operation: ResourceOperation
     ) -> None:
         """Apply a resource operation to what is left of the offers."""
-        if isinstance(place, _Void):
+        if isinstance(place, _Rejection):
             self.operations.refuse(
                 ctx, framework, operation, place.text.replace("Task launched", "Operation attempted")
             )
@@ -237,14 +224,14 @@ class Launches:
             place.offered, place.rest = place.offered - consumed + result, place.rest - consumed + result
 
     def _group_error(self, framework: FrameworkEntry, grant: _Grant, launch: Launch) -> str | None:
-        if isinstance(launch, Begun) and launch.text:
+        if isinstance(launch, PartialLaunch) and launch.text:
             return TOO_LARGE  # only such a group is split, and its first portion was refused
         if len(framework.tasks) + len(launch.tasks) > self.settings.max_tasks_per_framework:
             return f"Framework has {len(framework.tasks)} tasks, and the group would exceed the most it may have"
         for task in launch.tasks:
             if task.mounts and (problem := shared_volumes_error(task, grant.agent, grant.role)):
                 return problem
-        return group_error(launch.tasks, framework.tasks, framework.unreachable, grant.rest, grant.agent.info)
+        return group_error(launch.tasks, framework.tasks, framework.unreachable, grant.rest)
 
     def _launch_within_limit(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
@@ -254,19 +241,21 @@ class Launches:
         mine = grant.agent.executors.get(framework.framework_id, {})
         ending = {name for name, entry in mine.items() if entry.preempted_until_us > ctx.now_us}
         if ending and (late := [task for task in tasks if task.executor_id in ending]):
-            void = _Void(grant.agent.agent_id, Reason.EXECUTOR_TERMINATED, "The task's executor is being preempted")
+            rejection = _Rejection(
+                grant.agent.agent_id, Reason.EXECUTOR_TERMINATED, "The task's executor is being preempted"
+            )
             rest = [task for task in tasks if task.executor_id not in ending]
             if rest and rest[0].group:  # without the late tasks it would pass for a group that was validated
                 group_problem = group_problem or MIXED
             refused = self._launch_within_limit(ctx, framework, grant, rest, group_problem)[0] if rest else 0
-            return refused + self._drop(ctx, framework, void, late)[0], void.text
+            return refused + self._drop(ctx, framework, rejection, late)[0], rejection.text
         room = self.limits.task_room(framework.info.principal)
         room = 0 if room < len(tasks) and tasks[0].group else room
         refused, text = self._launch(ctx, framework, grant, tasks[:room], group_problem)
         if room >= len(tasks):
             return refused, text
         problem = f"The task would exceed {self.limits.task_limit_text(framework.info.principal)}"
-        self._drop(ctx, framework, _Void(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, problem), tasks[room:])
+        self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, problem), tasks[room:])
         return refused + len(tasks) - room, text or problem
 
     def _executors(self, framework: FrameworkEntry, agent: AgentEntry) -> dict[ExecutorId, ExecutorInfo]:
@@ -300,7 +289,7 @@ class Launches:
                 task = replace(task, queued=False)
             problem = group_problem or self._task_error(framework, grant, task, tasks[0].group, valid)
             if problem is None and is_enforced and not is_judged:
-                denial = self._denial(framework, grant, tasks if task.group else [task])
+                denial = self._authorization_error(framework, grant, tasks if task.group else [task])
                 is_judged = bool(task.group)
             denied = problem is None and denial
             command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
@@ -309,14 +298,14 @@ class Launches:
             if problem is not None or denied:
                 problem = denied or problem
             elif first is not None:
-                problem = queue_error(task, first[0], len(first[1].queue), agent.info)
+                problem = queue_error(task, first[0], len(first[1].queue))
             elif not (run and task.executor is None and run.take(task.resources)):
                 rest, problem = validation.fits(task, executors, run.left() if run else rest)
                 run = Remainder(rest, task.resources) if valid is None and len(tasks) > FEW_TASKS else None
             if problem is None:
                 started.append(task)
                 if rehearsed is None:
-                    entry = self._start(ctx, framework, grant, task, first and first[1])
+                    entry = self._add_task(ctx, framework, grant, task, first and first[1])
                     first = first or (task, entry)
                 if task.executor is not None:
                     executors[task.executor.executor_id] = task.executor
@@ -326,10 +315,10 @@ class Launches:
             first_problem = first_problem or problem
             reason = Reason.TASK_GROUP_INVALID if group_problem else Reason.TASK_INVALID
             reason = Reason.TASK_UNAUTHORIZED if denied else reason
-            status = self._failed(ctx, framework, agent.agent_id, task, TaskState.ERROR, reason, problem)
+            status = self._refusal_status(ctx, framework, agent.agent_id, task, TaskState.ERROR, reason, problem)
             ctx.send(framework.address, Update(framework.framework_id, status))
         if started and rehearsed is None:
-            self._order(ctx, framework, grant, tuple(started), tuple(secrets.values()))
+            self._send_tasks(ctx, framework, grant, tuple(started), tuple(secrets.values()))
         grant.rest = run.left() if run else rest
         return len(tasks) - len(started), first_problem
 
@@ -337,8 +326,7 @@ class Launches:
         self, framework: FrameworkEntry, grant: _Grant, task: Task, group: str, valid: Task | None
     ) -> str | None:
         """Why the task is invalid in a launch of `group` on this agent. `valid` has passed this check."""
-        problem = validation.task_error(task, framework.tasks, framework.unreachable, valid)
-        if problem := problem or unsupported_error(task, grant.agent.info):
+        if problem := validation.task_error(task, framework.tasks, framework.unreachable, valid):
             return problem
         if task.group != group:
             return MIXED
@@ -348,7 +336,7 @@ class Launches:
             return shared_volumes_error(task, grant.agent, grant.role)
         return None
 
-    def _order(
+    def _send_tasks(
         self,
         ctx: Context,
         framework: FrameworkEntry,
@@ -364,7 +352,7 @@ class Launches:
         order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)
         ctx.send(agent.address, order)
 
-    def _denial(self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task]) -> str | None:
+    def _authorization_error(self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch `tasks`, which are one task or one group."""
         errors = (self.cluster.access.launch_error(framework.info, grant.role, one) for one in tasks)
         return next(filter(None, errors), None)
@@ -372,24 +360,15 @@ class Launches:
     def _secrets_error(self, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]) -> str | None:
         """Add the tasks' secrets to `found`. Returns why that is impossible, or None."""
         names = [name for task in tasks for name in command_of(task).secrets]
-        if names and SECRETS_CAPABILITY not in grant.agent.info.capabilities:
-            return f"Agent {grant.agent.info.hostname} is of a release without secrets; upgrade it"
         return self.cluster.secrets.resolve(grant.role, names, found)
 
-    def _start(
+    def _add_task(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, task: Task, behind: TaskEntry | None
     ) -> TaskEntry:
         """Enter the task, which holds its resources unless it is queued `behind` another."""
         agent, role, executor = grant.agent, grant.role, task.executor
-        entry = TaskEntry(
-            self.cluster.next_number(),
-            framework.framework_id,
-            agent.agent_id,
-            role,
-            task,
-            ctx.now_us,
-        )
-        self.cluster.enter_task(framework, agent, entry)
+        entry = TaskEntry.of(self.cluster.next_number(), framework.framework_id, agent.agent_id, role, task, ctx.now_us)
+        self.cluster.add_task(framework, agent, entry)
         if behind is None:
             entry.held = True
         else:
@@ -398,23 +377,25 @@ class Launches:
         if executor is not None:
             known_here = agent.executors.get(framework.framework_id, {})
             if executor.executor_id not in known_here:
-                new = ExecutorEntry(executor, role)
-                new.held = True
-                self.cluster.enter_executor(agent, framework.framework_id, new)
+                self.cluster.add_executor(agent, framework.framework_id, ExecutorEntry(executor, role, held=True))
         return entry
 
-    def _drop(self, ctx: Context, framework: FrameworkEntry, void: _Void, tasks: Sequence[Task]) -> tuple[int, str]:
+    def _drop(
+        self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, tasks: Sequence[Task]
+    ) -> tuple[int, str]:
         """Report each of the tasks as not launched."""
         for task in tasks:
             running = framework.tasks.get(task.task_id)
             if running is not None:  # a duplicate accept: the first one launched the task
                 status = known(running, ctx.now_us)
             else:
-                status = self._failed(ctx, framework, void.agent_id, task, void.state, void.reason, void.text)
+                status = self._refusal_status(
+                    ctx, framework, rejection.agent_id, task, rejection.state, rejection.reason, rejection.text
+                )
             ctx.send(framework.address, Update(framework.framework_id, status))
-        return len(tasks), void.text
+        return len(tasks), rejection.text
 
-    def _failed(
+    def _refusal_status(
         self,
         ctx: Context,
         framework: FrameworkEntry,

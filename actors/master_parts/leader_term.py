@@ -27,63 +27,27 @@ from ..sharing.gang_launches import GangLaunches
 from ..sharing.preemption import Preemption
 from ..sharing.quotas import Quotas
 from .change_feed.changes import Watchers
-from .frameworks import Frameworks
+from .frameworks import FrameworkRemovals, Frameworks
 from .inspection.journal_writer import JournalWriter
 from .kills import Kills
 from .launches import Launches
 from .membership.agent_failures import AgentFailures
-from .membership.agents import Agents
-from .membership.drains import Drains
+from .membership.agents import Agents, RegistrationParts
 from .membership.history import History
-from .membership.hosts import Hosts
-from .membership.registration_parts import RegistrationParts
+from .membership.maintenance import Drains, Hosts
 from .offers import Offers
 from .operators import Operators
 from .portions import PortionedWork
-from .reconciling import Reconciling
+from .reconciliation import Reconciling
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
-from .removals import FrameworkRemovals
-from .replies import Replies
-from .role_requests import RoleRequests
 from .sessions import Sessions
 from .tables.consistency import contradictions
-from .tables.term_facts import TermFacts
-from .tables.term_tables import TermTables
+from .tables.term_tables import Replies, TermFacts, TermPart, TermTables
 from .tasks import Tasks
 from .term_metrics import TermMetrics
 
-PARTS = (
-    RegistryClient,
-    Auditor,
-    Authorizer,
-    Secrets,
-    PortionedWork,
-    Sessions,
-    Offers,
-    RoleRequests,
-    Reconciling,
-    Quarantine,
-    Tasks,
-    ResourceOperations,
-    Launches,
-    Kills,
-    AgentFailures,
-    History,
-    Agents,
-    RegistrationParts,
-    Operators,
-    Watchers,
-    TermMetrics,
-    FrameworkRemovals,
-    Frameworks,
-    Hosts,
-    Drains,
-    JournalWriter,
-    ProgressReports,
-    Quotas,
-    Preemption,
-    GangLaunches,
-)
+PARTS: tuple[type, ...] = tuple(TermPart.__subclasses__())
+"""The classes of the kernel's parts, all of which are imported above."""
 
 
 class LeaderTerm:
@@ -109,13 +73,12 @@ class LeaderTerm:
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
         self.offers = Offers(tables, self.sessions)
-        self.role_requests = RoleRequests(tables, self.offers)
-        self.reconciling = Reconciling(tables, self.sessions)
+        self.reconciling = Reconciling(tables)
         self.quarantine = Quarantine(tables, self.offers)
         self.tasks = Tasks(tables, self.sessions, self.offers, self.quarantine)
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations)
-        self.kills = Kills(tables, self.sessions)
+        self.kills = Kills(tables)
         self.history = History(tables)
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)
         self.agents = Agents(
@@ -128,28 +91,26 @@ class LeaderTerm:
             self.history,
             self.operations,
         )
-        self.registration_parts = RegistrationParts(self.agents, self.authorizer, replies)
-        self.operators = Operators(tables, self.registry, self.sessions, self.offers, self.failures)
+        self.registration_parts = RegistrationParts(tables, self.agents, self.authorizer)
+        self.operators = Operators(tables, self.registry, self.offers, self.failures)
         self.watchers = Watchers(tables, self.operators)
         self.removals = FrameworkRemovals(
-            tables, self.registry, self.portions, self.sessions, self.offers, self.operators
+            tables, self.registry, self.portions, self.sessions, self.offers, self.operators, self.reconciling
         )
-        self.frameworks = Frameworks(
-            tables, self.registry, self.portions, self.sessions, self.offers, self.reconciling, self.removals
-        )
+        self.frameworks = Frameworks(tables, self.registry, self.portions, self.offers, self.reconciling, self.removals)
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
         self.quotas = Quotas(tables, self.registry, self.offers)
-        self.authorizer.on_change = self.offers.follow_access
+        self.authorizer.on_change = self.offers.apply_access
         self.preemption = Preemption(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
         self.extensions = Extensions()
         for create in extensions:
             self.extensions.add(create(self))
         self.composition = Composition(
-            [*(part for part in vars(self).values() if isinstance(part, PARTS)), *self.extensions.parts],
+            [*(part for part in vars(self).values() if isinstance(part, TermPart)), *self.extensions.parts],
             {
                 **Actor.guards,
                 Sender.KEY_HOLDER: replies.key_holder,
@@ -196,31 +157,31 @@ class LeaderTerm:
         self.registry.pending.forget_node(node)
         self.portions.link_lost(node)
         self.registration_parts.link_lost(node)
-        self.failures.agents_away(ctx, node)
-        self.frameworks.frameworks_away(ctx, node)
-        self._tell_watchers(ctx)
+        self.failures.disconnect_node(ctx, node)
+        self.frameworks.disconnect_node(ctx, node)
+        self._wake_watchers(ctx)
 
     def actor_gone(self, ctx: Context, sender: Address) -> None:
         """Handle the end of one actor in a process that is still connected."""
         self.frameworks.actor_gone(ctx, sender)
-        self._tell_watchers(ctx)
+        self._wake_watchers(ctx)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         self.metrics.received[type(message)] += 1
         self.composition.on_message(ctx, sender, message)
         if self.auditor.open:
             self.auditor.find_answers(ctx)
-        if self.tables.changes.notes:  # as `_tell_watchers`, without a call for every message
+        if self.tables.changes.notes:  # as `_wake_watchers`, without a call for every message
             self.watchers.wake(ctx)
 
     def on_timer(self, ctx: Context, name: str) -> None:
-        self.tables.timers.went_off(name)
+        self.tables.timers.fired(name)
         self.composition.on_timer(ctx, name)
         if self.auditor.open:
             self.auditor.find_answers(ctx)
-        self._tell_watchers(ctx)
+        self._wake_watchers(ctx)
 
-    def _tell_watchers(self, ctx: Context) -> None:
+    def _wake_watchers(self, ctx: Context) -> None:
         if self.tables.changes.notes:
             self.watchers.wake(ctx)
 

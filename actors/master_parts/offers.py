@@ -1,7 +1,7 @@
-"""Offers: creates, sends, expires and rescinds them, and handles declines.
+"""Offers: creates, sends, expires and rescinds them, and handles declines, revives, suppressions and demand.
 
 An event (freed resources, a revive) triggers allocation in the same turn; the batch run is only for expired filters.
-Source: Mesos src/master/master.cpp `offer`, `decline`.
+Source: Mesos src/master/master.cpp `offer`, `decline`, `revive`, `suppress`.
 """
 
 from __future__ import annotations
@@ -12,22 +12,24 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ...protocol.ids import FrameworkId, OfferId, Principal, Role
+from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
-from ...protocol.messages.scheduler import Decline, Rescind
+from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
 from ...protocol.messages.values import DEFAULT_REFUSE_MS, Offer
+from ...protocol.resources.bundle import Resources, total
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..actor import Context, handles
 from ..allocator.agent_pool import NOTHING
 from ..allocator.interface import Allocation
-from ..allocator.policy import policy_of
+from ..allocator.state import policy_of
 from ..composition import timer
-from ..sharing.principal_limits import PrincipalLimits
+from ..sharing.principal_limits import PrincipalLimits, take_demand_room
+from ..sharing.victims import constraints_error
 from .sessions import Sessions
-from .tables.entries import FrameworkEntry
+from .tables.entries import AgentEntry, FrameworkEntry
 from .tables.offer_table import Outstanding
-from .tables.term_tables import TermTables
+from .tables.term_tables import TermPart, TermTables
 
 MAX_OFFERS_PER_MESSAGE, MAX_RESERVED_OFFERS_PER_MESSAGE = 500, 100
 """Further offers for the same framework are sent in additional messages. The second limit applies once there are
@@ -57,16 +59,11 @@ ALLOCATION_LATE_US = 500_000
 """Delay that a simulation may add to an allocation; no code may rely on getting offers sooner."""
 
 
-class Offers:
+class Offers(TermPart):
     """Manages the life cycle of offers."""
 
     def __init__(self, tables: TermTables, sessions: Sessions) -> None:
-        self.settings = tables.settings
-        self.cluster = tables.cluster
-        self.allocator = tables.allocator
-        self.outstanding = tables.outstanding
-        self.backoff = tables.backoff
-        self.timers = tables.timers
+        super().__init__(tables)
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
         self.policy = policy_of(tables.allocator)
@@ -94,7 +91,7 @@ class Offers:
             if framework is not None and framework.connected:
                 ctx.send(framework.address, Rescind(tuple(mine), reason))
 
-    def want_allocation(self, ctx: Context) -> None:
+    def schedule_allocation(self, ctx: Context) -> None:
         """Schedule an allocation for after this turn's messages, because resources were freed."""
         self.timers.arm(ctx, "allocate", ALLOCATION_LATE_US if ctx.sometimes("allocation-late") else 0)
 
@@ -104,7 +101,7 @@ class Offers:
             offer = outstanding.offer
             self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
 
-    def use_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
+    def update_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
         gets no offers and preempts nothing."""
         name, owner = framework.framework_id, framework.info.principal
@@ -113,67 +110,82 @@ class Offers:
         lost_before, framework.lost_roles = framework.lost_roles, frozenset(framework.info.roles).difference(roles)
         if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
             self.allocator.set_demand(name, framework.demands)
-            self.watch_demand(ctx)
+            self.schedule_preemption(ctx)
         if framework.lost_roles:
             offers = filter(None, map(self.outstanding.get, self.outstanding.of_framework(name)))
             self.rescind(ctx, [one.offer.offer_id for one in offers if one.offer.role not in roles], "quota")
 
-    def follow_access(self, ctx: Context) -> None:
+    def apply_access(self, ctx: Context) -> None:
         """Apply a new access table to the roles of the connected frameworks."""
         for framework in self.cluster.frameworks.values():
             if framework.connected:
-                self.use_roles(ctx, framework)
-        self.want_allocation(ctx)
+                self.update_roles(ctx, framework)
+        self.schedule_allocation(ctx)
 
-    def settle_offers(self, ctx: Context, framework: FrameworkEntry) -> None:
+    def update_eligibility(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Let the allocator know whether anything may be offered to this framework now."""
-        may_have = self.backoff.may_have(framework.framework_id, framework.info.principal)
-        self.allocator.set_framework_active(framework.framework_id, framework.connected and may_have)
+        is_eligible = self.backoff.is_eligible(framework.framework_id, framework.info.principal)
+        self.allocator.set_framework_active(framework.framework_id, framework.connected and is_eligible)
         if len(self._principals) < 2:
             self._principals.add(framework.info.principal)
-            self._watch_first_offers(ctx)
-        self.watch_backoff(ctx)
+            self._schedule_first_offer_check(ctx)
+        self.schedule_backoff_end(ctx)
 
-    def watch_backoff(self, ctx: Context) -> None:
+    def schedule_backoff_end(self, ctx: Context) -> None:
         """Set the timer for the end of the next back-off pause."""
         next_us = self.backoff.next_us() if self.backoff else None
         if next_us is not None and not (self.timers.is_armed("backoff") and self._backoff_us <= next_us):
             self._backoff_us = next_us
             self.timers.reset(ctx, "backoff", max(0, next_us - ctx.now_us))
 
+    def set_revocable(self, ctx: Context, agent: AgentEntry, estimate: Resources) -> None:
+        """Set what a registered agent can lend, and rescind its offers of revocable resources if they exceed that."""
+        if estimate.error() or estimate != estimate.revocable():
+            ctx.warn("invalid_estimate", agent=agent.agent_id)
+            return
+        agent.revocable = estimate
+        self.cluster.changes.note(("agent", agent.agent_id))
+        if self.policy is not None:
+            standing = self.outstanding.on_agent(agent.agent_id)
+            lent = {one.offer.offer_id: part for one in standing if (part := one.offer.resources.revocable())}
+            if not estimate.contains(total((*lent.values(), self.cluster.in_use(agent).revocable()))):
+                self.rescind(ctx, lent, "quota")
+            self.policy.set_revocable(agent.agent_id, estimate)
+            self.schedule_allocation(ctx)
+
     @timer("backoff")
     def pause_ended(self, ctx: Context, _rest: str) -> None:
         for framework_id in self.backoff.due(ctx.now_us, self.outstanding.of_framework):
-            self.settle_offers(ctx, self.cluster.frameworks[framework_id])
-            self.want_allocation(ctx)
-        self.watch_backoff(ctx)
+            self.update_eligibility(ctx, self.cluster.frameworks[framework_id])
+            self.schedule_allocation(ctx)
+        self.schedule_backoff_end(ctx)
 
     @timer("allocate")
     def allocate(self, ctx: Context, _rest: str) -> None:
         """Make the offers that the previous turn's changes allow."""
         self.cluster.flush()
-        self._offer(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
+        self._send_offers(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
 
     @timer("batch")
     def allocate_all(self, ctx: Context, _rest: str) -> None:
         """Run the batch allocation, because filters expire without an event."""
-        self._take_back_late(ctx)
+        self._rescind_wanted(ctx)
         self.timers.arm(ctx, "batch", self.settings.allocation_interval_ms * 1_000)
         self.cluster.flush()
-        self._offer(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
-        self.watch_demand(ctx)
+        self._send_offers(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
+        self.schedule_preemption(ctx)
 
-    def watch_demand(self, ctx: Context) -> None:
+    def schedule_preemption(self, ctx: Context) -> None:
         """Schedule a pass of preemption if demand is waiting."""
         if self.policy is not None and self.policy.state.waiting:
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
-    def _offer(self, ctx: Context, allocations: list[Allocation]) -> None:
+    def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:
         new: dict[FrameworkId, list[Offer]] = {}
         if self.cluster.withheld:
             allocations = self._without_withheld(ctx, allocations)
         if self.backoff:
-            allocations = self._withhold(ctx, allocations)
+            allocations = self._limit_backed_off(ctx, allocations)
         if self.cluster.usages:
             allocations, withheld = self.limits.divide(allocations)
             for one in withheld:
@@ -201,13 +213,13 @@ class Offers:
             self.backoff.offered(framework_id)
             if not self.backoff.has_answered(framework_id):
                 self._first_offers.extend(offer.offer_id for offer in offers)
-                self._watch_first_offers(ctx)
+                self._schedule_first_offer_check(ctx)
         if new:
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
             if ctx.sometimes("offers-rescinded-at-once"):
                 self.rescind(ctx, [offer.offer_id for offers in new.values() for offer in offers], "timed-out")
-                self.want_allocation(ctx)
-        self._watch_filters(ctx)
+                self.schedule_allocation(ctx)
+        self._schedule_filter_expiry(ctx)
 
     def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
@@ -228,10 +240,10 @@ class Offers:
             if framework := self.cluster.frameworks.get(one.framework_id):
                 framework.declined(one.agent_id, "withheld by the master, because its tasks fail on this host")
             self.allocator.recover(one.framework_id, one.agent_id, one.role, one.resources, ctx.now_us + WITHHELD_US)
-            self.want_allocation(ctx)
+            self.schedule_allocation(ctx)
         return kept
 
-    def _withhold(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
+    def _limit_backed_off(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Filter the allocations so that a framework in doubt has only one offer at a time, or one gang's."""
         kept: list[Allocation] = []
         served: set[FrameworkId] = set()
@@ -249,9 +261,9 @@ class Offers:
     def _defer(self, ctx: Context, one: Allocation) -> None:
         """Give an allocation back instead of offering it."""
         self.allocator.recover(one.framework_id, one.agent_id, one.role, one.resources, ctx.now_us + WITHHELD_US)
-        self.want_allocation(ctx)
+        self.schedule_allocation(ctx)
 
-    def _watch_filters(self, ctx: Context) -> None:
+    def _schedule_filter_expiry(self, ctx: Context) -> None:
         """Set the timer for the next filter expiry, which no message announces."""
         next_us = self.allocator.next_expiry_us()
         if next_us is None or (self.timers.is_armed("filters") and self._filters_us <= next_us):
@@ -260,25 +272,25 @@ class Offers:
         self.timers.reset(ctx, "filters", max(MIN_FILTER_WAIT_US, next_us - ctx.now_us))
 
     @timer("filters")
-    def filter_ran_out(self, ctx: Context, _rest: str) -> None:
-        self.want_allocation(ctx)
+    def filter_expired(self, ctx: Context, _rest: str) -> None:
+        self.schedule_allocation(ctx)
 
     @timer("offers")
     def expire_offers(self, ctx: Context, _rest: str) -> None:
         """Rescind offers that timed out. Their frameworks are not offered the same resources again at once."""
-        self._take_back(ctx, self.outstanding.expired(ctx.now_us, DECLINES_PER_TURN))
+        self._rescind_unanswered(ctx, self.outstanding.expired(ctx.now_us, DECLINES_PER_TURN))
         next_us = self.outstanding.next_expiry_us()
         if next_us is not None:
             self.timers.arm(ctx, "offers", max(0, next_us - ctx.now_us))
 
-    def _take_back_late(self, ctx: Context) -> None:
+    def _rescind_wanted(self, ctx: Context) -> None:
         """Rescind long-unanswered offers whose resources another framework is waiting for."""
         table, self._claimants = self.outstanding, 0
         due_us = ctx.now_us + table.timeout_us - BACKOFF_TURN_US
         self._late = deque(filter(table.get, self._late)) or deque(table.expired(due_us, len(table)))
         turns = range(min(MAX_LATE, len(self._late)))
         late = (self._late.popleft() for _ in turns if self._claimants < MAX_CLAIMANTS)
-        self._take_back(ctx, [offer_id for offer_id in late if self._is_wanted(ctx, offer_id)])
+        self._rescind_unanswered(ctx, [offer_id for offer_id in late if self._is_wanted(ctx, offer_id)])
 
     def _is_wanted(self, ctx: Context, offer_id: OfferId) -> bool:
         """Whether to rescind an offer early: its framework is in doubt, or is late while another one waits."""
@@ -317,9 +329,9 @@ class Offers:
             else:
                 self._first_offers.append(found.offer.offer_id)
             break  # one walk over the waiting frameworks is enough for a turn
-        self._watch_first_offers(ctx)
+        self._schedule_first_offer_check(ctx)
 
-    def _watch_first_offers(self, ctx: Context) -> None:
+    def _schedule_first_offer_check(self, ctx: Context) -> None:
         if self._first_offers and len(self._principals) > 1:
             self.timers.arm(ctx, "first-offers", FIRST_OFFERS_CHECK_US)
 
@@ -334,10 +346,10 @@ class Offers:
                 self.allocator.set_framework_active(framework_id, False)
                 self.rescind(ctx, held, "timed-out")
         ctx.log("first_offers_not_answered", principal=principal)
-        self.watch_backoff(ctx)
-        self.want_allocation(ctx)
+        self.schedule_backoff_end(ctx)
+        self.schedule_allocation(ctx)
 
-    def _take_back(self, ctx: Context, offer_ids: Sequence[OfferId]) -> None:
+    def _rescind_unanswered(self, ctx: Context, offer_ids: Sequence[OfferId]) -> None:
         """Rescind unanswered offers. Their frameworks back off: they get fewer offers, and later."""
         if not offer_ids:
             return
@@ -353,8 +365,8 @@ class Offers:
                 self.backoff.lapsed(framework_id, principal, [f.framework_id for f in own], ctx.now_us)
             ctx.log("offers_not_answered", principal=principal, frameworks=len(frameworks))
             for framework in own:
-                self.settle_offers(ctx, framework)
-        self.want_allocation(ctx)
+                self.update_eligibility(ctx, framework)
+        self.schedule_allocation(ctx)
 
     def answered(self, ctx: Context, framework: FrameworkEntry, used: bool, refuse_us: int) -> None:
         """Record that the framework launched tasks on an offer or declined it, with or without a filter."""
@@ -364,19 +376,19 @@ class Offers:
         elif not refuse_us:
             changed |= self.backoff.declined(framework.framework_id, ctx.now_us)
         if changed:
-            self.settle_offers(ctx, framework)
-            self.want_allocation(ctx)
+            self.update_eligibility(ctx, framework)
+            self.schedule_allocation(ctx)
 
     @handles(Decline, sender=Sender.FRAMEWORK)
     def on_decline(self, ctx: Context, framework: FrameworkEntry, message: Decline) -> None:
         now, later = message.offer_ids[:DECLINES_PER_TURN], message.offer_ids[DECLINES_PER_TURN:]
         refuse_us = validation.refuse_us(message.filters)
-        if self.give_back(ctx, framework, now, refuse_us, message.text):
+        if self.release(ctx, framework, now, refuse_us, message.text):
             self.answered(ctx, framework, used=False, refuse_us=refuse_us)
         if later:
-            self.sessions.go_on_later(ctx, framework, replace(message, offer_ids=later))
+            self.sessions.postpone_rest(ctx, framework, replace(message, offer_ids=later))
 
-    def give_back(
+    def release(
         self, ctx: Context, framework: FrameworkEntry, offer_ids: Sequence[OfferId], refuse_us: int = 0, why: str = ""
     ) -> bool:
         """Release in full those offers that belong to the framework. Returns whether there were any."""
@@ -390,5 +402,60 @@ class Offers:
                 filter_us = refuse_us or (0 if offer.resources.millicpus() else LEFTOVER_REFUSE_US)
                 until_us = ctx.now_us + filter_us if filter_us else 0
                 self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)
-                self.want_allocation(ctx)
+                self.schedule_allocation(ctx)
         return len(self.outstanding) < before
+
+    # -- what a framework asks for in its roles: offers again, none, or certain amounts
+
+    @handles(Revive, sender=Sender.FRAMEWORK)
+    def on_revive(self, ctx: Context, framework: FrameworkEntry, message: Revive) -> None:
+        if self._has_bad_roles(ctx, framework.address, message, framework):
+            return
+        revived = frozenset(message.roles or framework.info.roles)
+        framework.suppressed = tuple(role for role in framework.suppressed if role not in revived)
+        self.cluster.changes.note(("framework", framework.framework_id))
+        self.allocator.revive(framework.framework_id, message.roles)
+        if self.backoff.returned(framework.framework_id, ctx.now_us):
+            self.update_eligibility(ctx, framework)
+        self.schedule_allocation(ctx)
+        self.schedule_preemption(ctx)
+        self._confirm(ctx, framework.address, message)
+
+    @handles(Suppress, sender=Sender.FRAMEWORK)
+    def on_suppress(self, ctx: Context, framework: FrameworkEntry, message: Suppress) -> None:
+        if self._has_bad_roles(ctx, framework.address, message, framework):
+            return
+        framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *(message.roles or framework.info.roles))))
+        self.cluster.changes.note(("framework", framework.framework_id))
+        self.allocator.suppress(framework.framework_id, message.roles)
+        self.schedule_allocation(ctx)
+        self._confirm(ctx, framework.address, message)
+
+    def _has_bad_roles(
+        self, ctx: Context, sender: Address, message: Revive | Suppress, framework: FrameworkEntry
+    ) -> bool:
+        problem = validation.roles_error(message.roles, framework.info)
+        if problem:
+            self.replies.refuse(ctx, sender, message, "invalid", problem)
+        return problem is not None
+
+    @handles(RequestDemand, sender=Sender.FRAMEWORK)
+    def on_request_demand(self, ctx: Context, framework: FrameworkEntry, message: RequestDemand) -> None:
+        if problem := validation.demands_error(message.demands, framework.info) or constraints_error(message.demands):
+            self.replies.refuse(ctx, framework.address, message, "invalid", problem)
+            return
+        problem = take_demand_room(self.cluster, framework, message.demands)
+        framework.demands = () if problem else message.demands  # outdated demands could keep all offers from it
+        if framework.job is None:
+            self.cluster.changes.note(("framework", framework.framework_id))
+        self.allocator.set_demand(framework.framework_id, framework.demands)
+        self.schedule_preemption(ctx)
+        self.schedule_allocation(ctx)
+        if problem:
+            self.replies.refuse(ctx, framework.address, message, "full", problem)
+        else:
+            self._confirm(ctx, framework.address, message)
+
+    def _confirm(self, ctx: Context, sender: Address, message: Revive | Suppress | RequestDemand) -> None:
+        if message.operation_id:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True))

@@ -17,11 +17,9 @@ from ..sharing.principal_limits import frameworks_of_team
 from .inspection import explanations, queries
 from .membership.agent_failures import AgentFailures
 from .offers import Offers
-from .proposals import Operation
-from .registry_client import RegistryClient, request_of
-from .sessions import Sessions
+from .registry_client import Operation, RegistryClient, request_of
 from .tables.entries import FrameworkEntry
-from .tables.term_tables import TermTables
+from .tables.term_tables import TermPart, TermTables
 
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""
@@ -29,21 +27,12 @@ FEW_INSTRUCTIONS, MAX_OWNER_INSTRUCTIONS = 16, 10_000
 """A framework with the first number takes no more while all of its owner's frameworks together have the second."""
 
 
-class Operators:
+class Operators(TermPart):
     """Handles weights, instructions, queries and the masters' conditions."""
 
-    def __init__(
-        self, tables: TermTables, registry: RegistryClient, sessions: Sessions, offers: Offers, failures: AgentFailures
-    ) -> None:
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.journal = tables.journal
-        self.allocator = tables.allocator
-        self.outstanding = tables.outstanding
-        self.backoff = tables.backoff
-        self.replies = tables.replies
+    def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers, failures: AgentFailures) -> None:
+        super().__init__(tables)
         self.registry = registry
-        self.sessions = sessions
         self.offers = offers
         self.failures = failures
         #: framework -> operation -> sender of the pending Instruction
@@ -74,7 +63,7 @@ class Operators:
             if o.offer.role == record.role or o.offer.role.startswith(below)
         ]
         self.offers.rescind(ctx, stale, "quota")
-        self.offers.want_allocation(ctx)
+        self.offers.schedule_allocation(ctx)
         self.registry.answer_done(ctx, operation)
 
     @recovers(WeightRecord)

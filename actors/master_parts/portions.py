@@ -12,7 +12,7 @@ from typing import Any, Literal, TypeVar
 from ...protocol.ids import AgentId, FrameworkId, Node
 from ..actor import Context
 from ..composition import timer
-from .tables.term_tables import TermTables
+from .tables.term_tables import TermPart, TermTables
 
 R = TypeVar("R")
 
@@ -27,12 +27,11 @@ PAUSE_US = 5_000
 """Pause between two portions, in which other messages are handled."""
 
 
-class PortionedWork:
+class PortionedWork(TermPart):
     """The work in progress, by subject."""
 
     def __init__(self, tables: TermTables) -> None:
-        self.cluster = tables.cluster
-        self.timers = tables.timers
+        super().__init__(tables)
         #: subject -> (node whose link the work depends on, remaining work)
         self._under_way: dict[Subject, tuple[Node, Portions[Any]]] = {}
 

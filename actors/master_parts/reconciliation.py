@@ -13,12 +13,17 @@ from itertools import chain
 from msgspec.structs import replace
 
 from ...protocol.access import Access
-from ...protocol.ids import AgentId, FrameworkId, Principal, TaskId, UpdateId
+from ...protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, UpdateId
+from ...protocol.messages.scheduler import Reconcile, Update
 from ...protocol.messages.values import Status
-from ...protocol.task_state import Reason, Source, TaskState
+from ...protocol.senders import Sender
+from ...protocol.task_state import TERMINAL, Reason, Source, TaskState
+from ..actor import Context, handles
+from ..composition import timer
 from ..task_history import EVICTIONS
 from .tables.cluster_state import ClusterState
 from .tables.entries import FrameworkEntry, TaskEntry
+from .tables.term_tables import TermPart, TermTables
 
 MAX_QUESTIONS = 100_000
 """Limit on tasks per framework that wait for explicit reconciliation; further requests are refused."""
@@ -26,8 +31,9 @@ MAX_QUESTIONS_BYTES = 32 << 20
 """Limit on the memory of all such requests of one principal and its team, however many frameworks it has."""
 QUESTION_BYTES = 170
 """The memory of a queued question, without the characters of its ids."""
-
 Question = tuple[TaskId, AgentId]
+ANSWERS_PER_TURN = 100
+"""Reconciliation answers sent in one turn; the rest follow in the next."""
 
 
 def status_of(
@@ -72,7 +78,7 @@ def explicit(
     cluster: ClusterState, framework: FrameworkEntry, task_id: TaskId, agent_id: AgentId, now_us: int
 ) -> Status | None:
     """The state of one task, or None while an agent that may have it is still expected. If an unknown task is reported
-    as unreachable, the framework must get another update when the agent returns (unreachable_tasks.py)."""
+    as unreachable, the framework must get another update when the agent returns (`UnreachableTasks`)."""
     task = framework.tasks.get(task_id)
     if task is not None:
         return known(task, now_us)
@@ -201,3 +207,37 @@ def _turn(
     rest = part.pop(framework)
     if more:
         part[framework] = rest  # type: ignore[assignment]
+
+
+class Reconciling(TermPart):
+    """Sends pending reconciliation replies and replays, in portions."""
+
+    def __init__(self, tables: TermTables) -> None:
+        super().__init__(tables)
+        self.backlog = Backlog(self.cluster.access)
+
+    def schedule_answers(self, ctx: Context) -> None:
+        """Schedule the pending replies and replays for the next turn."""
+        if self.backlog:
+            self.timers.arm(ctx, "answers", 0)
+
+    @timer("answers")
+    def answer(self, ctx: Context, _rest: str) -> None:
+        for framework, status in self.backlog.answers(self.cluster, ANSWERS_PER_TURN, ctx.now_us):
+            if status.update_id:
+                task = framework.tasks.get(status.task_id)
+                if task is not None and task.forwarded not in TERMINAL:
+                    task.forwarded = status.state
+            agent = self.cluster.agents.get(status.agent_id)
+            where = agent.info.address if agent is not None else Address("")
+            ctx.send(framework.address, Update(framework.framework_id, status, agent_address=where))
+        self.schedule_answers(ctx)
+
+    @handles(Reconcile, sender=Sender.FRAMEWORK)
+    def on_reconcile(self, ctx: Context, framework: FrameworkEntry, message: Reconcile) -> None:
+        if not message.tasks:
+            self.backlog.ask_all(framework)
+        elif not self.backlog.ask(framework, message.tasks):
+            text = f"Too many tasks wait for reconciliation; {len(message.tasks)} more are refused: ask again later"
+            self.replies.refuse(ctx, framework.address, message, "full", text)
+        self.schedule_answers(ctx)

@@ -5,8 +5,12 @@ A framework's messages about tasks must not overtake their launch, which is proc
 
 from __future__ import annotations
 
+from collections import Counter, deque
 from collections.abc import Callable
 
+import msgspec
+
+from ...protocol.decoded_size import decoded_bytes
 from ...protocol.ids import Address, FrameworkId, actor_of
 from ...protocol.messages.agents import Ping
 from ...protocol.messages.base import Message
@@ -30,16 +34,21 @@ from ...protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from ...protocol.messages.values import Status
+from ...protocol.messages.values import Launch, Status
 from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import timer
 from .portions import PortionedWork
-from .postponed import Postponed
+from .reconciliation import MAX_QUESTIONS
 from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from .tables.term_tables import TermTables
+from .tables.term_tables import TermPart, TermTables
 
+MAX_WAITING = 10_000
+"""Messages of one framework that may wait; one more is refused as `full`."""
+MAX_PRINCIPAL_BYTES = 64 << 20
+"""Limit on the estimated memory of the waiting messages of all frameworks of a team: about 45,000 small command tasks.
+One message may exceed it."""
 FrameworkMessage = (
     Accept
     | AcceptGang
@@ -67,14 +76,117 @@ MESSAGES_PER_TURN = 100
 """Limit on postponed messages handled in one turn."""
 
 
-class Sessions:
+# Queues of framework messages that are postponed to a later turn. Pure.
+#
+# A message that is too much work for one turn is processed in portions, and messages that depend on it queue behind it.
+
+
+class PartialLaunch(Launch, frozen=True):
+    """The rest of a partly processed launch, with the results so far: the whole operation gets one reply."""
+
+    asked: int = 0
+    refused: int = 0
+    problem: str = ""
+    """The error of the first refused task."""
+
+    @classmethod
+    def of(cls, launch: Launch, asked: int, refused: int, problem: str) -> PartialLaunch:
+        """The rest of `launch` after its next `asked` tasks, of which `refused` were refused."""
+        if isinstance(launch, PartialLaunch):
+            asked, refused, problem = launch.asked + asked, launch.refused + refused, launch.problem or problem
+            done = asked - launch.asked
+        else:
+            done = asked
+        return cls(launch.tasks[done:], launch.operation_id, None, asked, refused, problem)
+
+    @property
+    def text(self) -> str:
+        """A human-readable error; empty if there was none."""
+        return f"{self.refused} of {self.asked} tasks refused: {self.problem}" if self.refused else ""
+
+
+class _Queue(msgspec.Struct, eq=False):
+    """One framework's messages, oldest first, each with its cost in bytes."""
+
+    team: str
+    messages: deque[tuple[Message, int]] = msgspec.field(default_factory=deque)
+    questions: int = 0
+
+
+class Postponed:
+    """A queue for each framework that has something waiting; the frameworks take turns. The messages of one team
+    (`Access.team_of`) share a limit."""
+
+    def __init__(self) -> None:
+        self._queues: dict[FrameworkId, _Queue] = {}
+        self._costs_bytes: Counter[str] = Counter()
+        #: the cost of the message taken last, which its rest inherits
+        self._taken_bytes = 0
+
+    def __bool__(self) -> bool:
+        return bool(self._queues)
+
+    def __contains__(self, framework: object) -> bool:
+        return framework in self._queues
+
+    def has_room(self, framework: FrameworkId, team: str) -> bool:
+        """Whether one more long accept of this framework may begin. If so, `put` takes its rest."""
+        return not self._is_full(self._queues.get(framework) or _Queue(team))
+
+    def _is_full(self, queue: _Queue) -> bool:
+        return len(queue.messages) >= MAX_WAITING or self._costs_bytes[queue.team] >= MAX_PRINCIPAL_BYTES
+
+    def put(self, framework: FrameworkId, team: str, message: Message, first: bool = False) -> bool:
+        """Queue a message: at the front with `first`, for the rest of the one taken last. False if there is no room."""
+        queue = self._queues.get(framework) or _Queue(team)
+        questions = queue.questions + _questions(message)
+        if first:
+            cost_bytes = self._taken_bytes
+            queue.messages.appendleft((message, cost_bytes))
+        elif self._is_full(queue) or questions > MAX_QUESTIONS:
+            return False
+        else:
+            cost_bytes = decoded_bytes(message)
+            queue.messages.append((message, cost_bytes))
+        queue.questions = questions
+        self._costs_bytes[queue.team] += cost_bytes
+        self._queues[framework] = queue
+        return True
+
+    def take(self) -> tuple[FrameworkId, Message] | None:
+        """Pop the next message, in round-robin order of the frameworks."""
+        framework = next(iter(self._queues), None)
+        if framework is None:
+            return None
+        queue = self._queues.pop(framework)
+        message, self._taken_bytes = queue.messages.popleft()
+        queue.questions -= _questions(message)
+        self._deduct(queue.team, self._taken_bytes)
+        if queue.messages:
+            self._queues[framework] = queue
+        return framework, message
+
+    def forget(self, framework: FrameworkId) -> None:
+        """Discard the queue of a disconnected framework."""
+        queue = self._queues.pop(framework, None)
+        if queue is not None:
+            self._deduct(queue.team, sum(cost_bytes for _, cost_bytes in queue.messages))
+
+    def _deduct(self, team: str, cost_bytes: int) -> None:
+        self._costs_bytes[team] -= cost_bytes
+        if not self._costs_bytes[team]:
+            del self._costs_bytes[team]
+
+
+def _questions(message: Message) -> int:
+    return len(message.tasks) if isinstance(message, Reconcile) else 0
+
+
+class Sessions(TermPart):
     """Maps senders to frameworks and agents, and sends messages to them."""
 
     def __init__(self, tables: TermTables, portions: PortionedWork) -> None:
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.timers = tables.timers
-        self.replies = tables.replies
+        super().__init__(tables)
         self.portions = portions
         #: framework messages that are queued behind a large one
         self.postponed = Postponed()
@@ -90,7 +202,7 @@ class Sessions:
         here = framework is not None and framework.connected and framework.address == sender
         if framework is not None and here and may_act_for(framework.info.principal, ctx.principal):
             if self.postponed and isinstance(message, AFTER_LAUNCHES) and message.framework_id in self.postponed:
-                return self._after_others(ctx, framework, message)
+                return self._postpone_behind_launches(ctx, framework, message)
             return framework
         if self.portions.is_removed(message.framework_id):
             self.replies.refuse(ctx, sender, message, "removed", "Framework has been removed", fatal=True)
@@ -116,12 +228,12 @@ class Sessions:
         """The agent that registered from `sender`, also while its link is lost."""
         return self.cluster.agent_at.get(sender)
 
-    def tell(self, ctx: Context, framework_id: FrameworkId, message: AgentLost | ExecutorLost) -> None:
+    def send_to_framework(self, ctx: Context, framework_id: FrameworkId, message: AgentLost | ExecutorLost) -> None:
         framework = self.cluster.frameworks.get(framework_id)
         if framework is not None and framework.connected:
             ctx.send(framework.address, message)
 
-    def tell_status(self, ctx: Context, task: TaskEntry, status: Status) -> None:
+    def send_status(self, ctx: Context, task: TaskEntry, status: Status) -> None:
         """Send a master-generated update once to the task's framework, if that is connected."""
         task.forwarded = status.state
         framework = self.cluster.frameworks.get(task.framework_id)
@@ -132,12 +244,12 @@ class Sessions:
         """The team whose limit the framework's postponed messages use."""
         return self.cluster.access.team_of(framework.info.principal)
 
-    def go_on_later(self, ctx: Context, framework: FrameworkEntry, rest: FrameworkMessage) -> None:
+    def postpone_rest(self, ctx: Context, framework: FrameworkEntry, rest: FrameworkMessage) -> None:
         """Postpone the rest of a large message to a later turn, so that other messages are handled in between."""
         self._postpone(ctx, framework, rest)
         self.timers.arm(ctx, "postponed", PORTION_PAUSE_US)
 
-    def _after_others(
+    def _postpone_behind_launches(
         self, ctx: Context, framework: FrameworkEntry, message: FrameworkMessage
     ) -> FrameworkEntry | None:
         """Postpone a message about tasks while launches are pending. Returns the framework if it need not wait."""
@@ -153,7 +265,7 @@ class Sessions:
             self.replies.refuse(ctx, framework.address, message, "full", text)
 
     @timer("postponed")
-    def catch_up(self, ctx: Context, _rest: str) -> None:
+    def handle_postponed(self, ctx: Context, _rest: str) -> None:
         """Handle the next postponed messages, up to the first large one."""
         for _ in range(MESSAGES_PER_TURN):
             found = self.postponed.take()

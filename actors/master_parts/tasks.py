@@ -2,39 +2,129 @@
 
 from __future__ import annotations
 
+from ...protocol.ids import UpdateId
 from ...protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
-from ...protocol.messages.scheduler import (
-    Acknowledge,
-    ExecutorLost,
-    FromExecutor,
-    StopExecutor,
-    ToExecutor,
-    Update,
-)
+from ...protocol.messages.scheduler import Acknowledge, ExecutorLost, FromExecutor, StopExecutor, ToExecutor, Update
 from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
 from ...protocol.validation import rules as validation
 from ..actor import Context, handles
 from ..problems.quarantine import Quarantine
+from ..task_history import brief, complete, covers_update, note
 from .inspection.event_journal import UNFINISHED
 from .offers import Offers
 from .sessions import Sessions
-from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from .tables.task_updates import TaskUpdates
-from .tables.term_tables import TermTables
+from .tables.cluster_state import ClusterState
+from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
+from .tables.term_tables import TermPart, TermTables
 
+MAX_WAITING = 32
+"""Unacknowledged updates cached per task, for replay when its framework reconnects. The agent retries the others."""
+SMALL_UPDATE_BYTES = 1_000
+"""An update up to this size always passes if it is its task's only one, so that a client at its limit can end tasks."""
+SHORT_TEXT = 100
+"""A task is not measured again for a message of up to this many ASCII characters."""
 _REPORTED = {state.value: state for state in sorted(validation.REPORTED_STATES)}
 
 
-class Tasks:
+class TaskUpdates:
+    """Keeps each task's state, history and unacknowledged updates current."""
+
+    def __init__(self, cluster: ClusterState) -> None:
+        self._cluster = cluster
+
+    def observe(
+        self, framework: FrameworkEntry, task: TaskEntry, status: Status, latest: TaskState, now_us: int
+    ) -> tuple[bool, bool]:
+        """Record an update from the task's agent; `latest` is the newest state there. The first terminal state wins.
+
+        Returns (whether resources were freed, whether all earlier updates have arrived).
+        """
+        is_next = self._keep_waiting(framework, task, status, now_us)
+        if task.executor_id and latest is not TaskState.DROPPED:
+            self._mark_executor_seen(task)
+        if status.container_id:
+            task.container_id = status.container_id
+        if status.healthy is not None:
+            task.healthy = status.healthy
+        self._cluster.changes.note(task)
+        if latest is task.state or latest not in TRANSITIONS[task.state]:
+            return False, is_next
+        task.state = latest
+        if latest not in TERMINAL or not task.held:
+            return False, is_next
+        self._cluster.release(task.agent_id, task, task.framework_id)
+        if task.executor_id and latest is TaskState.DROPPED:
+            self._remove_unused_executor(task)
+        return True, is_next
+
+    def _keep_waiting(self, framework: FrameworkEntry, task: TaskEntry, status: Status, now_us: int) -> bool:
+        """Cache an update until it is acknowledged. False if its predecessor was lost or its owner has no room for it:
+        the agent sends it again."""
+        waiting, update_id, after = task.waiting, status.update_id, status.after_update_id
+        if task.acknowledged and covers_update(task.acknowledged, update_id):
+            return False
+        is_next = not after or after == task.acknowledged
+        for known in waiting:
+            if known.update_id == update_id:
+                return True
+            is_next = is_next or known.update_id == after
+        usage, is_cached = framework.usage, update_id and is_next and len(waiting) < MAX_WAITING
+        if usage is not None and is_cached:
+            size_bytes = update_bytes(status)
+            if (waiting or size_bytes > SMALL_UPDATE_BYTES) and self._is_full(usage.update_bytes):
+                return False
+            usage.update_bytes += size_bytes
+        if task.reported and covers_update(task.reported, update_id):
+            complete(task.history, now_us, status.state, status.reason, status.message)
+        else:
+            note(task.history, now_us, status.state, status.reason, status.message)
+        if usage is not None and (len(status.message) > SHORT_TEXT or not status.message.isascii()):
+            if self._is_full(usage.task_bytes):
+                task.history[:] = brief(task.history)
+            usage.measure(task)
+        if is_cached:
+            waiting.append(status)
+        return is_next
+
+    def _is_full(self, size_bytes: int) -> bool:
+        return 0 < self._cluster.settings.max_task_bytes_per_principal <= size_bytes
+
+    def _mark_executor_seen(self, task: TaskEntry) -> None:
+        executor = self._cluster.agents[task.agent_id].executors.get(task.framework_id, {}).get(task.executor_id)
+        if executor is not None:
+            executor.seen = True
+
+    def _remove_unused_executor(self, task: TaskEntry) -> None:
+        """A task was dropped before it ran: remove the executor that would have been started only for that task."""
+        agent = self._cluster.agents[task.agent_id]
+        executor = agent.executors.get(task.framework_id, {}).get(task.executor_id)
+        if executor is not None and not executor.seen:
+            mine = [t for t in agent.tasks if t.executor_id == task.executor_id and t.framework_id == task.framework_id]
+            if all(t.state is TaskState.DROPPED for t in mine):
+                self._cluster.forget_executor(agent, task.framework_id, task.executor_id)
+
+    def acknowledge(self, framework: FrameworkEntry, task: TaskEntry, update_id: UpdateId) -> None:
+        """Mark this update and all earlier ones as acknowledged. After its terminal update, the task is forgotten."""
+        waiting = task.waiting
+        for at, status in enumerate(waiting):
+            if status.update_id == update_id:
+                if framework.usage is not None:
+                    framework.usage.update_bytes -= sum(map(update_bytes, waiting[: at + 1]))
+                del waiting[: at + 1]
+                task.acknowledged = update_id
+                if status.state in TERMINAL:
+                    self._cluster.forget_task(task)
+                return
+
+
+class Tasks(TermPart):
     """Relays updates, acknowledgements, and messages between custom executors and their frameworks."""
 
     def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers, quarantine: Quarantine) -> None:
-        self.term = tables.term
-        self.cluster = tables.cluster
+        super().__init__(tables)
         self.updates = TaskUpdates(tables.cluster)
-        self.journal = tables.journal
         self.sessions = sessions
         self.offers = offers
         self.quarantine = quarantine
@@ -56,7 +146,7 @@ class Tasks:
         task = framework.tasks.get(status.task_id)
         if task is not None:
             if task.agent_id != agent.agent_id:
-                self._silence(ctx, agent, message)
+                self._acknowledge_stale(ctx, agent, message)
                 return
             if 0 < message.task_number < task.number and task.state is TaskState.STAGING:
                 # Otherwise the end of an earlier task would free the resources of this one, which then runs uncounted.
@@ -64,8 +154,8 @@ class Tasks:
                 return
             self.valid[Update] += 1
             status = task.with_killer(status)
-            if not self._observe(ctx, agent, framework, task, status, message):
-                if self.updates.is_acknowledged(task, status.update_id):
+            if not self._apply_update(ctx, agent, framework, task, status, message):
+                if covers_update(task.acknowledged, status.update_id):  # the agent has missed the acknowledgement
                     ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, task.task_id, task.acknowledged))
                 return  # otherwise it is not cached: forward nothing until the agent resends it
             # An update without an id is sent once: a disconnected framework learns of it by reconciliation.
@@ -74,7 +164,7 @@ class Tasks:
         if framework.connected:
             ctx.send(framework.address, Update(message.framework_id, status, agent_address=agent.info.address))
 
-    def _observe(
+    def _apply_update(
         self, ctx: Context, agent: AgentEntry, framework: FrameworkEntry, task: TaskEntry, status: Status, told: Update
     ) -> bool:
         """Apply an update to the tables. Returns whether all earlier updates have arrived."""
@@ -88,10 +178,10 @@ class Tasks:
         if told.latest_healthy is not None:
             task.healthy = told.latest_healthy
         if freed:
-            self.offers.want_allocation(ctx)
+            self.offers.schedule_allocation(ctx)
         return is_next
 
-    def _silence(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
+    def _acknowledge_stale(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
         """Acknowledge an update of an old task whose id was reused elsewhere, so that the agent can forget it."""
         status = message.status
         ctx.warn("stale_task", agent=agent.agent_id, task=status.task_id, state=status.state)
@@ -132,7 +222,7 @@ class Tasks:
 
     @handles(ExecutorLost, sender=Sender.AGENT)
     def on_executor_lost(self, ctx: Context, agent: AgentEntry, message: ExecutorLost) -> None:
-        if not self.cluster.is_wanted(agent, message.framework_id, message.executor_id):
+        if not self.cluster.will_restart(agent, message.framework_id, message.executor_id):
             self.cluster.forget_executor(agent, message.framework_id, message.executor_id)
-            self.offers.want_allocation(ctx)
-        self.sessions.tell(ctx, message.framework_id, message)
+            self.offers.schedule_allocation(ctx)
+        self.sessions.send_to_framework(ctx, message.framework_id, message)

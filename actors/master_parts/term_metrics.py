@@ -15,7 +15,7 @@ from ..actor import Context, handles
 from ..metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
 from ..metrics.series import Histogram, Metrics, series
 from .registry_client import RegistryClient
-from .tables.term_tables import TermTables
+from .tables.term_tables import TermPart, TermTables
 
 QUANTILES = {"min": 0, "p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999, "p9999": 0.9999, "max": 1}
 MAX_ROLES = 1_000
@@ -33,11 +33,11 @@ class Timed(Protocol):
     run_durations: Histogram
 
 
-class TermMetrics:
+class TermMetrics(TermPart):
     """Answers MeasureTerm."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
-        self._allocator = tables.allocator
+        super().__init__(tables)
         self._registry = registry
         self._valid = tables.valid
         self._term = tables.term.number
@@ -68,7 +68,7 @@ class TermMetrics:
         return found | registry.commit_durations.series("registry_commit_duration_seconds")
 
     def _of_allocator(self) -> Metrics:
-        allocator = self._allocator
+        allocator = self.allocator
         found: Metrics = {}
         if isinstance(allocator, Timed) and allocator.runs:
             found["allocator/mesos/allocation_runs"] = float(allocator.runs)

@@ -34,6 +34,6 @@ class Timers:
             ctx.cancel_timer(name)
         self._armed.clear()
 
-    def went_off(self, name: str) -> None:
+    def fired(self, name: str) -> None:
         """Record that the timer has fired, so that it can be set again."""
         self._armed.discard(name)

@@ -1,22 +1,100 @@
-"""Prometheus series: their names with labels, histograms, and the text format."""
+"""Prometheus series: their families, their names with labels, histograms, and the text format."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
+from typing import Literal, NamedTuple
 
 from ...protocol.resources.bundle import MILLI, Resources
-from .families import FAMILIES, PREFIX
 
+PREFIX = "mesos_actor_"
 Metrics = dict[str, float]
 """Values by name. A name is one of Apache Mesos, or a result of `series`."""
-
 BUCKETS_S = (0.0001, 0.00025, 0.001, 0.0025, 0.01, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0)
 SUFFIXES = {"gauge": ("",), "counter": ("_total",), "histogram": ("_bucket", "_count", "_sum")}
 UNITS = {"mem": 1 << 20, "disk": 1 << 20}
 """Bytes in one unit of these resources."""
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+
+
+class Family(NamedTuple):
+    """A metric family. Its name, the key in the tables below, has neither PREFIX nor a counter's `_total`."""
+
+    kind: Literal["gauge", "counter", "histogram"]
+    labels: tuple[str, ...]
+    help: str
+
+
+OF_PROCESSES = {
+    "process_cpu_seconds": Family(
+        "counter", ("process",), "CPU time of the master, gateway, agent or launcher, without its children."
+    ),
+    "process_resident_memory_bytes": Family("gauge", ("process",), "Resident memory."),
+    "process_open_fds": Family("gauge", ("process",), "Open file descriptors."),
+    "process_max_fds": Family("gauge", ("process",), "The limit on open file descriptors."),
+    "process_start_time_seconds": Family("gauge", ("process",), "When the process started, in seconds since 1970."),
+    "queued_messages": Family("gauge", ("process",), "Messages that wait for the process's actors."),
+    "dropped_messages": Family("counter", ("process",), "Messages dropped for a full inbox or an unknown receiver."),
+    "slow_handlers": Family("counter", ("process",), "Handlers that blocked the process for more than 0.1 s."),
+    "log_events": Family("counter", ("process", "level", "event"), "Warnings and errors, also those not printed."),
+}
+OF_MASTERS = {
+    "master_is_leader": Family("gauge", (), "1 if this master leads."),
+    "master_has_leader": Family("gauge", (), "1 if this master's gateway is connected to a leader."),
+}
+OF_LEADER = {
+    "problems": Family("gauge", ("severity",), "Problems that need a person."),
+    "problem_info": Family(
+        "gauge",
+        ("kind", "severity", "subject", "title", "text", "remedy", "command"),
+        "1 for each of the first 100 problems, in the words of `mesos-actor status`.",
+    ),
+    "agents": Family("gauge", ("state",), "Agents by state."),
+    "agent_conditions": Family("gauge", ("kind",), "Agents that have a condition of this kind."),
+    "frameworks": Family("gauge", ("state",), "Frameworks by state."),
+    "resource_capacity": Family("gauge", ("resource",), "Scalar resources of reachable agents; mem and disk in bytes."),
+    "resource_allocated": Family("gauge", ("role", "resource"), "Resources that tasks and executors hold."),
+    "resource_offered": Family("gauge", ("role", "resource"), "Resources in unanswered offers."),
+    "quota_guarantee": Family("gauge", ("role", "resource"), "What a role's quota guarantees."),
+    "quota_limit": Family("gauge", ("role", "resource"), "The most that a role may consume."),
+    "quota_consumed": Family("gauge", ("role", "resource"), "What a role with a quota and those below it consume."),
+    "role_dominant_share_ratio": Family("gauge", ("role",), "The role's dominant share, by which offers are ordered."),
+    "tasks": Family("gauge", ("role", "state"), "Tasks that have not ended."),
+    "tasks_ended": Family("counter", ("role", "state"), "Tasks that ended while the gateway followed a leader."),
+    "task_start_duration_seconds": Family("histogram", (), "Time from a task's launch until it runs."),
+    "allocator_run_duration_seconds": Family("histogram", (), "Duration of the allocator's runs."),
+    "allocator_wait_duration_seconds": Family("histogram", (), "Time from the request for a run until its start."),
+    "allocator_offer_filters": Family("gauge", ("role",), "Active filters of declined offers."),
+    "offers": Family("counter", ("outcome",), "Offers that were sent, accepted, declined or rescinded."),
+    "registry_term": Family("gauge", (), "The Raft term, which increases with every election."),
+    "registry_commit_index": Family("gauge", (), "The index of the newest committed log entry."),
+    "registry_log_bytes": Family("gauge", (), "Size of the leader's log."),
+    "registry_size_bytes": Family("gauge", (), "Size of all records, at the latest write of this term."),
+    "registry_pending_operations": Family("gauge", (), "Writes that wait for their commit."),
+    "registry_commit_duration_seconds": Family("histogram", (), "Time from a proposal until its commit."),
+    "registry_follower_lag_entries": Family("gauge", ("master",), "Log entries that a follower lacks."),
+    "registry_follower_silence_seconds": Family("gauge", ("master",), "Time since a follower last answered."),
+    "history_size_bytes": Family("gauge", (), "Size of the leader's history."),
+    "history_unreplicated_writes": Family("gauge", (), "Reports of agents that a majority has not stored yet."),
+}
+OF_AGENTS = {
+    "agent_registered": Family("gauge", (), "1 if the agent is registered with a leader."),
+    "agent_condition": Family("gauge", ("kind",), "1 for each condition of the agent."),
+    "agent_resource_capacity": Family("gauge", ("resource",), "The agent's scalar resources; mem and disk in bytes."),
+    "agent_resource_allocated": Family("gauge", ("resource",), "Resources that tasks and executors hold."),
+    "agent_tasks": Family("gauge", ("state",), "Tasks that have not ended."),
+    "agent_unacknowledged_updates": Family("gauge", (), "Status updates that wait for their framework."),
+    "agent_history_unconfirmed_tasks": Family("gauge", (), "Ended tasks that the masters have not stored yet."),
+    "agent_history_dropped_tasks": Family("counter", (), "Ended tasks of which only the usage was kept."),
+    "launcher_running": Family("gauge", (), "1 if the launcher's process exists. An idle launcher exits."),
+    "launcher_containers": Family("gauge", ("state",), "Containers that are starting or running."),
+    "launcher_launch_errors": Family("counter", (), "Containers that could not be started."),
+}
+FAMILIES = OF_PROCESSES | OF_MASTERS | OF_LEADER | OF_AGENTS
+
+
 _FAMILY_OF = {PREFIX + name + suffix: name for name, one in FAMILIES.items() for suffix in SUFFIXES[one.kind]}
 
 

@@ -3,7 +3,6 @@
     schedulers of jobs ─▶ reports ─▶ the framework's entry ─┐
     agents' conditions, the masters' conditions ────────────┴─▶ listing ─▶ the queries `problems` and `status`
 
-`problem` has the row. `of_hosts` and `of_frameworks` derive the rows from the leader's tables whenever they are asked
-for, so a problem ends with its cause and nothing is stored. `quarantine` sets aside hosts that fail every task, on
-the evidence that `suspects` weighs; `of_suspects` words that.
+`problem` has the row. `listing` derives the rows from the leader's tables when asked, so a problem ends with its cause
+and nothing is stored. `quarantine` sets aside hosts that fail every task, on the evidence that `suspects` weighs.
 """

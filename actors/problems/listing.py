@@ -1,21 +1,345 @@
-"""The list of all problems, and the queries that return it."""
+"""The problems of masters, agents and frameworks, derived from the leader's tables, and the queries for them."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import islice
 
 from msgspec.structs import asdict
 
-from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place
-from ..master_parts.inspection.status import status_row
-from .of_frameworks import of_framework
-from .of_hosts import of_agents, of_masters
-from .of_suspects import of_suspects
-from .problem import Problem, command, counted
+from ...protocol.ids import TaskId, node_of
+from ...protocol.messages.progress import Fault, FaultKind, Progress
+from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
+from ...protocol.messages.values import Condition
+from ..actor import SECOND_US
+from ..conditions import lasting
+from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place, status_row
+from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
+from .problem import MAX_NAMED, Problem, Severity, command, counted, named, sentence
+from .suspects import Suspect
 
+SUSPICIOUS_FRAMEWORKS = 3
+"""A streak with tasks of this many frameworks is reported even without a comparison, which short batches never give."""
+SHOWN_US = 600 * SECOND_US
+"""How long a streak is reported after its last failure, if no measure is in force."""
+MAX_SUSPECTS = 20
+"""Hosts that get a problem each, the longest streaks first."""
+AWAY_GRACE_US = 5 * SECOND_US
+"""An agent that restarts, or looks for a new leader, is back within this time."""
+DRAIN_GRACE_US = 600 * SECOND_US
+"""A drain is reported once it has overrun its deadline by this much."""
+_CONDITIONS = {
+    "disk-full": ("a full disk", "Free space on the file system of the agent's work directory."),
+    "disk-read-only": ("a read-only disk", "Repair the file system, and mount it for writing."),
+    "launcher": ("a launcher that does not answer", "Read launcher/launcher.log in the agent's work directory."),
+    "recovery": ("not recovered its tasks", "Check the launcher and Docker on the host."),
+    "work_directory": ("lost its work directory", "Move the directory back."),
+    "clock": ("a changed clock", "Restart the agent; its tasks keep running."),
+    "exit-log": ("a damaged exit log", "Check the host's disk."),
+}
+"""Kind of condition -> (what the host has, the remedy)."""
+FRAMEWORK_GRACE_US = 5 * SECOND_US
+"""After a change of leader, schedulers reconnect within this time."""
+FAULT_GRACE_US: dict[FaultKind, int] = {
+    "unplaced": 5 * SECOND_US,
+    "unready": 30 * SECOND_US,
+    "starved": 60 * SECOND_US,
+}
+"""How long a fault must last to be a problem: every task waits for an offer, and for its first check."""
+MAX_QUOTED_CHARS = 300
+"""How much of a client's text a problem repeats. `status` has many problems in one row."""
 MAX_IN_STATUS = 20
 """Problems in the row of `status`; its `problem_count` has the total."""
+
+
+def of_suspects(view: View) -> Iterator[Problem]:
+    """Yield a problem for each such host that no operator has cordoned."""
+    cluster = view.cluster
+    long = [pair for pair in cluster.suspects.items() if len(pair[1].streak) >= cluster.settings.quarantine_failures]
+    long.sort(key=lambda pair: (-pair[1].until_us, -len(pair[1].blames), -len(pair[1].streak)))
+    for agent_id, suspect in long[:MAX_SUSPECTS]:
+        agent = cluster.agents.get(agent_id)
+        is_current = agent_id in cluster.withheld or view.now_us - suspect.last_us < SHOWN_US
+        is_alone = 2 * len(long) <= len(cluster.agents)
+        if agent and not agent.cordon and is_current:
+            found = _of_suspect(view, agent, suspect, is_alone)
+            yield from islice(
+                (one for one in found if not one.framework_id or view.viewer.sees(one.framework_id)), MAX_NAMED
+            )
+
+
+def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool) -> Iterator[Problem]:
+    """Only a problem with a `framework_id` names tasks, so that the others may be shown to everybody."""
+    host, frameworks = agent.info.hostname, len({one.task.framework_id for one in suspect.streak})
+    problem = partial(
+        Problem,
+        title=f"{host} fails every task quickly",
+        remedy="Cordon it, and repair it. An uncordon then returns it to service at once.",
+        command=command("cordon", host),
+        since_us=min((suspect.streak[0].task.history[0][0], *(one.since_us for one in suspect.blames.values()))),
+        agent_id=agent.agent_id,
+    )
+    if suspect.until_us:
+        text = f"The same tasks succeed elsewhere. It is quarantined {lasting(view.now_us, suspect.until_us)} more."
+        yield problem(kind="agent-quarantined", severity="critical", text=text)
+    elif suspect.blames:
+        for framework_id, blame in reversed(suspect.blames.items()):
+            task = blame.failure.task
+            text = f"Tasks of {blame.framework.info.name} fail there, and succeed on other hosts."
+            if blame.until_us > view.now_us:
+                text += f" It is withheld from that work {lasting(view.now_us, blame.until_us)} more."
+            text += f" Last, {task.task_id}: {(task.history[-1][3] or task.history[-1][2])[:300]}."
+            yield problem(
+                kind="agent-withheld", severity="warning", text=text, framework_id=framework_id, task_id=task.task_id
+            )
+    elif is_alone and frameworks >= SUSPICIOUS_FRAMEWORKS:
+        text = f"Its last {len(suspect.streak)} tasks, of {frameworks} frameworks, all failed. It still gets new ones."
+        yield problem(kind="agent-failing", severity="warning", text=text)
+
+
+def of_masters(view: View) -> Iterator[Problem]:
+    """Yield a problem for each condition that the leader's registry reports."""
+    for one in view.conditions:
+        what, _, name = one.kind.partition(" of ")
+        if what == DISK_CONDITION:
+            yield _of_disk(name, one, leads=node_of(view.leader) == f"tcp://{name}")
+            continue
+        is_silent = what == SILENT_CONDITION
+        yield Problem(
+            kind="master-silent" if is_silent else f"master-{what}",
+            severity="warning",
+            title=f"Master {name} does not answer" if is_silent else f"The {what} of master {name} needs attention",
+            text=sentence(one.text.partition(" is silent: ")[2] or one.text),
+            remedy="Start it again on its work directory, or repair the network." if is_silent else "Check that host.",
+            command=command("masters"),
+            since_us=one.since_us,
+        )
+
+
+def _of_disk(name: str, condition: Condition, leads: bool) -> Problem:
+    consequence = " The cluster refuses new agents and frameworks." if leads else ""
+    return Problem(
+        kind="master-disk",
+        severity="critical" if leads else "warning",
+        title=f"Master {name} has a full or read-only disk",
+        text=sentence(condition.text.removeprefix(f"master {name}: ")) + consequence,
+        remedy="Free space on the file system of the master's work directory, or mount it for writing.",
+        command=command("masters"),
+        since_us=condition.since_us,
+    )
+
+
+def of_agents(view: View) -> Iterator[Problem]:
+    """Yield the problems of all agents. Agents that an operator has drained may be away."""
+    cluster = view.cluster
+    away: list[AgentEntry] = []
+    conditions: dict[str, list[tuple[AgentEntry, Condition]]] = {}
+    for agent in [one for one in cluster.agents.values() if one.conditions or not one.connected]:
+        if agent.connected:
+            for condition in agent.conditions:
+                conditions.setdefault(condition.kind, []).append((agent, condition))
+        elif not (agent.drained or agent.down) and view.now_us - _away_us(view, agent) >= AWAY_GRACE_US:
+            away.append(agent)
+    yield from map(_of_condition, conditions.values())
+    if away:
+        yield _disconnected(view, away)
+    yield from _unreachable(view)
+    yield from _slow_drains(view)
+    if not cluster.agents and view.now_us - view.elected_us >= AWAY_GRACE_US:
+        yield Problem(
+            kind="no-agents",
+            severity="critical",
+            title="The cluster has no agents",
+            text="No task can run.",
+            remedy="Start an agent on a host that has the cluster's key.",
+            command=command("start", "--as", "agent", "--masters", node_of(view.leader).removeprefix("tcp://")),
+        )
+
+
+def _away_us(view: View, agent: AgentEntry) -> int:
+    return agent.disconnected_us or view.elected_us
+
+
+def _subject(names: Sequence[str], one: str, many: str) -> str:
+    return f"{names[0]} {one}" if len(names) == 1 else f"{len(names):,} hosts {many}"
+
+
+def _listed(names: Sequence[str]) -> str:
+    return f"{named(names)}. " if len(names) > 1 else ""
+
+
+def _of_condition(found: Sequence[tuple[AgentEntry, Condition]]) -> Problem:
+    (agent, condition), names = found[0], [one.info.hostname for one, _ in found]
+    has, remedy = _CONDITIONS.get(condition.kind, (f"the condition {condition.kind}", "Check the host."))
+    blocks = any(one.blocks_launches for _, one in found)
+    return Problem(
+        kind=f"agent-{condition.kind}",
+        severity="critical" if blocks else "warning",
+        title=_subject(names, f"has {has}", f"have {has}"),
+        text=_listed(names) + sentence(condition.text) + (" No new task starts there." if blocks else ""),
+        remedy=remedy,
+        command=command("why", names[0]),
+        since_us=min(one.since_us + entry.shift_us for entry, one in found),
+        count=len(found),
+        agent_id=agent.agent_id,
+    )
+
+
+def _disconnected(view: View, away: Sequence[AgentEntry]) -> Problem:
+    names, tasks = [agent.info.hostname for agent in away], sum(len(agent.tasks) for agent in away)
+    text = f"The state of {counted(tasks, 'task')} is unknown." if tasks else "No new task starts there."
+    if view.held_removals:
+        text += " So many are missing that none is marked unreachable (recovery_removal_limit_permille)."
+    return Problem(
+        kind="agent-disconnected",
+        severity="critical" if tasks or 2 * len(away) >= len(view.cluster.agents) else "warning",
+        title=_subject(names, "is disconnected", "are disconnected"),
+        text=_listed(names) + text,
+        remedy="Start the agent again, or repair the network. Running tasks survive an agent's restart.",
+        command=command("agents"),
+        since_us=min(_away_us(view, agent) for agent in away),
+        count=len(away),
+        agent_id=away[0].agent_id,
+    )
+
+
+def _unreachable(view: View) -> Iterator[Problem]:
+    cluster = view.cluster
+    lost = [one for one in cluster.inactive_agents.values() if one.state == "unreachable"]
+    lost = [one for one in lost if not (one.cordon and one.cordon.drain) and not cluster.is_down(one.info)]
+    if lost:
+        names = [one.info.hostname for one in lost]
+        yield Problem(
+            kind="agent-unreachable",
+            severity="warning",
+            title=_subject(names, "is unreachable", "are unreachable"),
+            text=_listed(names) + "Frameworks were told, and may run the tasks elsewhere.",
+            remedy="Start the agent again. If it will never return, mark it gone.",
+            command=command("gone", lost[0].agent_id),
+            since_us=min(one.since_us for one in lost),
+            count=len(lost),
+            agent_id=lost[0].agent_id,
+        )
+
+
+def _slow_drains(view: View) -> Iterator[Problem]:
+    draining = (one for one in view.cluster.vacating.values() if one.deadline_us and one.connected and not one.drained)
+    if slow := [one for one in draining if view.now_us > one.deadline_us + DRAIN_GRACE_US]:
+        names, tasks = [one.info.hostname for one in slow], sum(len(one.tasks) for one in slow)
+        yield Problem(
+            kind="drain-overdue",
+            severity="warning",
+            title=_subject(names, "is still draining", "are still draining"),
+            text=f"{_listed(names)}The deadline has passed with {counted(tasks, 'task')} left.",
+            remedy="Make room for the replacements, or repeat the drain with --force.",
+            command=command("why", names[0]),
+            since_us=min(one.deadline_us for one in slow),
+            count=len(slow),
+            agent_id=slow[0].agent_id,
+        )
+
+
+def of_framework(framework: FrameworkEntry, now_us: int, is_name_unique: bool) -> Iterator[Problem]:
+    """Yield the problems of one framework. Commands use its name if that is enough, and otherwise its id."""
+    if not framework.connected:
+        since_us = framework.deadline_us - framework.info.failover_timeout_ms * 1_000
+        if framework.scheduler_problem or now_us - since_us >= FRAMEWORK_GRACE_US:
+            yield _away(framework, max(0, since_us), now_us)
+    elif framework.progress is not None:
+        for fault in framework.progress.faults:
+            since_us = framework.faults_since_us[fault.kind]
+            if now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0):
+                yield _of_fault(framework, framework.progress, fault, since_us, is_name_unique)
+
+
+def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
+    info, job, framework_id = framework.info, framework.job, framework.framework_id
+    left = lasting(now_us, framework.deadline_us).removeprefix("for ")
+    text = f"Nothing new is launched. In {left} it is removed, with its {counted(len(framework.tasks), 'task')}."
+    remedy, line = "Start it again with the same framework id, or remove it.", command("teardown", framework_id)
+    if job is not None and not job.is_complete:
+        text, remedy = "Its submission is incomplete.", "If the submission was interrupted, remove the job."
+    elif job is not None:
+        text = f"The leading master is starting it. {sentence(framework.scheduler_problem)}".strip()
+        remedy, line = "Read the leading master's log.", command("why", framework_id)
+    return Problem(
+        kind="scheduler-away",
+        severity="critical" if framework.scheduler_problem else "warning",
+        title=f"The scheduler of {info.name} is away",
+        text=text,
+        remedy=remedy,
+        command=line,
+        since_us=since_us,
+        framework_id=framework_id,
+    )
+
+
+def _of_fault(
+    framework: FrameworkEntry, progress: Progress, fault: Fault, since_us: int, is_name_unique: bool
+) -> Problem:
+    name, framework_id = framework.info.name, framework.framework_id
+    severity: Severity = "critical" if progress.ready < progress.wanted else "warning"
+    unit = ("actor", "actors") if framework.job is not None and framework.job.kind == "actors" else ("copy", "copies")
+    ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
+    copies = counted(fault.count, *unit)
+    logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--framework", framework_id)))
+    why = command("why", name if is_name_unique else framework_id)
+    problem = partial(Problem, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id)
+    match fault.kind:
+        case "unplaced":
+            title = ready if severity == "critical" else f"The update of {name} waits for room"
+            text = f"No host takes {copies} of {_needs(progress)}."
+            remedy, line = "Free resources, add a host, or ask for less.", why
+        case "failing":
+            title, text = f"{name} keeps failing", f"{ready}. {_last_end(framework, fault.task_id)}".strip()
+            remedy, line = "Read the output of the last attempt. The next attempt comes by itself.", logs
+        case "unready":
+            cause = _failed_check(framework, fault.task_id) or fault.text
+            title, text = ready, f"{fault.task_id} runs but is not ready. {sentence(cause)}"
+            remedy, line = "Read its output, and check what its checks depend on.", logs
+        case "given-up":
+            title, text = ready, sentence(fault.text)
+            remedy, line = "Correct the service, and retry.", command("service", "retry", name)
+        case "update-stopped":
+            title = f"The update of {name} has stopped"
+            text = sentence(f"version {progress.version} did not come up: {fault.text}")
+            remedy = "Correct the service's file and apply it" + (", or roll back." if progress.can_roll_back else ".")
+            line = command("service", "rollback", name) if progress.can_roll_back else why
+        case "starved":
+            severity, title = "warning", f"{name} has no running task"
+            text = f"No host takes {counted(fault.count, 'task')} of {_needs(progress)}."
+            remedy, line = "Wait for other work to end, add a host, or ask for less.", why
+        case "run-failed":
+            severity, title, text = "warning", f"The last run of {name} did not finish", sentence(fault.text)
+            remedy, line = "Correct the cause, and start a run.", command("cron", "trigger", name)
+    kind = f"{'job' if framework.job is None else framework.job.kind}-{fault.kind}"
+    return problem(kind=kind, severity=severity, title=title, text=text, remedy=remedy, command=line)
+
+
+def _needs(progress: Progress) -> str:
+    if not progress.pending:
+        return "this size"
+    first = progress.pending[0]
+    text = str(first.resources) + (f" with {', '.join(first.constraints)}" if first.constraints else "")
+    return text if len(text) <= MAX_QUOTED_CHARS else f"{text[:MAX_QUOTED_CHARS]}..."
+
+
+def _failed_check(framework: FrameworkEntry, task_id: str) -> str:
+    """The agent's report of the failed check. A scheduler that was restarted since then does not have it."""
+    task = framework.tasks.get(TaskId(task_id))
+    return task.history[-1][3][:MAX_QUOTED_CHARS] if task is not None and task.healthy is False else ""
+
+
+def _last_end(framework: FrameworkEntry, task_id: str) -> str:
+    """How the newest ended task of this copy ended. Its id differs from `task_id` at most in the last number."""
+    copy = task_id.rpartition(".")[0]
+    for task in reversed(framework.completed):
+        if task.task_id.rpartition(".")[0] == copy:
+            _, state, reason, message = task.history[-1]
+            return f"Last, {task.task_id}: {(message or reason or state)[:MAX_QUOTED_CHARS]}."
+    return ""
 
 
 def problems(view: View) -> list[Problem]:

@@ -18,19 +18,8 @@ from ..actor import SECOND_US, Context
 from ..composition import timer
 from ..master_parts.offers import Offers
 from ..master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..master_parts.tables.term_tables import TermTables
-from ..settings import MasterSettings
-from .suspects import (
-    MAX_STREAK,
-    Blame,
-    Failure,
-    Suspect,
-    essentials,
-    hosts_at_fault,
-    quick_failure_us,
-    successes,
-    worked,
-)
+from ..master_parts.tables.term_tables import TermPart, TermTables
+from .suspects import MAX_STREAK, Blame, Failure, Suspect, hosts_at_fault, quick_failure_us, successes, worked
 
 CONDITION = "quarantine"
 JUDGE_INTERVAL_US = 250_000
@@ -60,44 +49,36 @@ class _Tally:
     streaks: Counter[AgentId] = field(default_factory=Counter)
 
 
-class Quarantine:
+class Quarantine(TermPart):
     """A part of the leader. `Tasks` calls `failed` for failed tasks, and `succeeded` while there are suspects."""
 
     def __init__(self, tables: TermTables, offers: Offers) -> None:
-        self.tables = tables
-        self.cluster = tables.cluster
+        super().__init__(tables)
         self.suspects = tables.cluster.suspects
         self.offers = offers
-        self._least = tables.settings.quarantine_failures
         self._tallies: dict[FrameworkId, _Tally] = {}
         #: frameworks with a long streak that have yet to be judged, each with its latest failure
         self._open: dict[FrameworkId, Failure] = {}
-
-    def use_settings(self, ctx: Context, settings: MasterSettings) -> None:
-        self._least = settings.quarantine_failures
-        if not self._least:
-            for agent_id in list(self.suspects):
-                self.release(ctx, agent_id, "quarantine_failures was set to 0")
 
     # -- evidence
 
     def failed(self, ctx: Context, framework: FrameworkEntry, task: TaskEntry) -> None:
         """Add a task that has just ended to its agent's streak, if it failed quickly."""
         duration_us = quick_failure_us(task)
-        if duration_us is None or not self._least:
+        if duration_us is None or not self.settings.quarantine_failures:
             return
         suspect = self.suspects.setdefault(task.agent_id, Suspect())
         tally = self._tallies.setdefault(task.framework_id, _Tally())
         if len(suspect.streak) >= MAX_STREAK and (evicted := self._uncount(suspect.streak.popleft())):
             evicted.total -= 1
-        suspect.streak.append(Failure(essentials(task), framework, duration_us))
+        suspect.streak.append(Failure(task, framework, duration_us))
         suspect.last_us = tally.last_us = ctx.now_us
         tally.total += 1
         tally.streaks[task.agent_id] += 1
-        self.tables.timers.arm(ctx, "suspects", FORGET_INTERVAL_US)
-        if tally.streaks[task.agent_id] >= self._least:
+        self.timers.arm(ctx, "suspects", FORGET_INTERVAL_US)
+        if tally.streaks[task.agent_id] >= self.settings.quarantine_failures:
             self._open[task.framework_id] = suspect.streak[-1]
-            self.tables.timers.arm(ctx, "judge", JUDGE_INTERVAL_US)
+            self.timers.arm(ctx, "judge", JUDGE_INTERVAL_US)
 
     def succeeded(self, ctx: Context, task: TaskEntry) -> None:
         """A task has worked: the failures that were launched before it on its agent say nothing about the host."""
@@ -137,17 +118,21 @@ class Quarantine:
             if ctx.now_us - tally.last_us < wait_us:
                 self._open[framework_id] = failure
         if self._open:
-            self.tables.timers.arm(ctx, "judge", JUDGE_INTERVAL_US)
+            self.timers.arm(ctx, "judge", JUDGE_INTERVAL_US)
 
     def _judge(self, ctx: Context, failure: Failure, tally: _Tally) -> int:
         """Blame or clear the agents with the framework's long streaks. Returns how long more evidence is awaited."""
         framework_id = failure.task.framework_id
-        long = [agent_id for agent_id, length in tally.streaks.items() if length >= self._least]
+        long = [agent_id for agent_id, length in tally.streaks.items() if length >= self.settings.quarantine_failures]
         if len(long) > MAX_COMPARED:
             return 0
         for agent_id in long:
             self._note_survivors(ctx, agent_id)
-        streaks = {agent_id: tally.streaks[agent_id] for agent_id in long if tally.streaks[agent_id] >= self._least}
+        streaks = {
+            agent_id: tally.streaks[agent_id]
+            for agent_id in long
+            if tally.streaks[agent_id] >= self.settings.quarantine_failures
+        }
         if not streaks:
             return 0
         outlive_us = max(self.suspects[agent_id].outlive_us() for agent_id in streaks)
@@ -168,12 +153,12 @@ class Quarantine:
             return  # no task was tried since the last measure ended
         if before is None and len(suspect.blames) >= MAX_BLAMES:
             del suspect.blames[next(iter(suspect.blames))]
-        until_us = ctx.now_us + (self.tables.settings.quarantine_ms * 1_000 << min(suspect.periods, MAX_DOUBLINGS))
+        until_us = ctx.now_us + (self.settings.quarantine_ms * 1_000 << min(suspect.periods, MAX_DOUBLINGS))
         suspect.periods += 1
         since_us = failure.task.history[0][0] if before is None else before.since_us
         suspect.blames[framework_id] = Blame(framework, failure, count, since_us, until_us)
         cause = f"{count} tasks in a row failed there quickly, while the same work succeeds on other hosts"
-        self.tables.journal.add(ctx, "agent-withheld", cause, agent_id, framework_id)
+        self.journal.add(ctx, "agent-withheld", cause, agent_id, framework_id)
         ctx.warn("agent_withheld", agent=agent_id, framework=framework_id, text=cause)
         quarantined = sum(1 for one in self.suspects.values() if one.until_us)
         is_independent = suspect.has_independent_blames(self.cluster.access.team_of)
@@ -194,25 +179,25 @@ class Quarantine:
         else:
             self.cluster.withheld.pop(agent_id, None)
         if next_us := min(filter(None, (suspect.until_us, *ends_us.values())), default=0):
-            self.tables.timers.reset(ctx, f"quarantine:{agent_id}", next_us - ctx.now_us)
+            self.timers.reset(ctx, f"quarantine:{agent_id}", next_us - ctx.now_us)
         if agent is None:
             return
         if bool(suspect.until_us) != (agent.quarantine is not None):
             self._set_condition(ctx, agent, suspect, why_ended)
-        outstanding = filter(None, map(self.tables.outstanding.get, self.tables.outstanding.of_agent(agent_id)))
+        outstanding = self.outstanding.on_agent(agent_id)
         void = [one.offer.offer_id for one in outstanding if suspect.until_us or one.framework_id in ends_us]
         self.offers.rescind(ctx, void, "agent-not-ready")
-        self.offers.want_allocation(ctx)
+        self.offers.schedule_allocation(ctx)
 
     def _set_condition(self, ctx: Context, agent: AgentEntry, suspect: Suspect, why_ended: str) -> None:
         text = f"it fails the tasks of {len(suspect.blames)} frameworks quickly, which succeed on other hosts"
         agent.quarantine = Condition(CONDITION, text, ctx.now_us - agent.shift_us, True) if suspect.until_us else None
         kind, cause = ("agent-quarantined", text) if suspect.until_us else ("agent-released", why_ended)
-        self.tables.journal.add(ctx, kind, cause, agent.agent_id)
+        self.journal.add(ctx, kind, cause, agent.agent_id)
         ctx.warn(kind.replace("-", "_"), agent=agent.agent_id, text=cause)
         self.cluster.changes.note(("agent", agent.agent_id))
         if agent.connected:
-            self.tables.allocator.set_agent_active(agent.agent_id, agent.ready)
+            self.allocator.set_agent_active(agent.agent_id, agent.ready)
 
     @timer("quarantine")
     def try_again(self, ctx: Context, agent_id: str) -> None:
@@ -235,7 +220,7 @@ class Quarantine:
             last_us = max((suspect.last_us, *(blame.until_us for blame in suspect.blames.values())))
             if ctx.now_us - last_us > FORGET_US or agent_id not in self.cluster.agents:
                 self.release(ctx, agent_id, "no task has failed there for an hour")
-            elif len(suspect.streak) >= self._least:
+            elif len(suspect.streak) >= self.settings.quarantine_failures:
                 self._note_survivors(ctx, agent_id)
         for framework_id, tally in list(self._tallies.items()):
             if ctx.now_us - tally.last_us > TALLY_US:
@@ -243,4 +228,4 @@ class Quarantine:
                 if not tally.total:
                     del self._tallies[framework_id]
         if self.suspects or self._tallies:
-            self.tables.timers.arm(ctx, "suspects", FORGET_INTERVAL_US)
+            self.timers.arm(ctx, "suspects", FORGET_INTERVAL_US)

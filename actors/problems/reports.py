@@ -6,15 +6,11 @@ from ...protocol.messages.progress import Progress, ReportProgress
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..master_parts.tables.entries import FrameworkEntry
-from ..master_parts.tables.term_tables import TermTables
+from ..master_parts.tables.term_tables import TermPart
 
 
-class ProgressReports:
+class ProgressReports(TermPart):
     """Keeps the latest report of each job in memory. A new leader starts the schedulers anew, and they report again."""
-
-    def __init__(self, tables: TermTables) -> None:
-        self.changes = tables.changes
-        self.journal = tables.journal
 
     @handles(ReportProgress, sender=Sender.FRAMEWORK)
     def on_report(self, ctx: Context, framework: FrameworkEntry, message: ReportProgress) -> None:
@@ -29,7 +25,7 @@ class ProgressReports:
             framework.first_report = (ctx.now_us, new.done + new.failed + new.skipped)
         before, framework.progress = framework.faults_since_us, new
         framework.faults_since_us = {one.kind: before.get(one.kind, ctx.now_us) for one in new.faults}
-        self.changes.note(("framework", framework.framework_id))
+        self.cluster.changes.note(("framework", framework.framework_id))
 
 
 def _change(old: Progress, new: Progress) -> str:

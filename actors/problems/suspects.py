@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from copy import copy
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import NamedTuple
 
 from ...protocol.ids import AgentId, FrameworkId
-from ...protocol.messages.values import TaskSummary
 from ...protocol.ownership import TRUSTED
 from ...protocol.task_state import Reason, TaskState
 from ..actor import SECOND_US
@@ -80,14 +78,6 @@ class Suspect:
         teams = {blame.failure.task.role.partition("/")[0] for blame in self.blames.values()}
         is_one_team = len(set(owners)) == 1 or (len(teams) == 1 and "*" not in teams)
         return len(owners) > 1 and (not is_one_team or not TRUSTED.isdisjoint(owners))
-
-
-def essentials(task: TaskEntry) -> TaskEntry:
-    """Return a copy of a failed task without what can be large. No principal's limit counts the tasks in streaks."""
-    kept = copy(task)
-    kept.summary, kept.waiting, kept.queue = TaskSummary(), [], ()
-    kept.history = [task.history[0], task.history[-1]]
-    return kept
 
 
 def quick_failure_us(task: TaskEntry) -> int | None:

@@ -1,7 +1,6 @@
 """Dynamic reservations and persistent volumes: the parts of master and agent that apply resource operations.
 
 The arithmetic is in protocol/resources/operations.py. `master_operations` applies an operation at once to the agent's
-`ledger`, and sends it to the agent. `agent_resources` checkpoints it, keeps the volumes' directories and binds them
-into containers, and `volume_sizes` enforces their sizes. `listings` has the queries, `plans` and `selection` build
-operations for the CLI and for services, and `service_volumes` returns a service's copies to their volumes.
+`ledger`, and sends it to the agent. `agent_resources` checkpoints it, keeps the volumes' directories and enforces their
+sizes. `listings` has the queries, and `plans` builds operations for the CLI and for services.
 """

@@ -12,7 +12,7 @@ from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.entry import json_of
 from ..master_parts.inspection.queries import Candidate, Row, View, amounts
 from ..master_parts.tables.entries import AgentEntry
-from .rules import users_of
+from .master_operations import users_of
 
 MAX_USERS = 100
 """Tasks named in the row of a shared volume."""

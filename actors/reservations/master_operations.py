@@ -8,17 +8,19 @@ out nothing that follows a lost operation. Source: Mesos src/master/master.cpp `
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 
+from ...protocol.access import Access
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, AgentId, OperationId, Principal, Role
 from ...protocol.messages.agents import Ping, RegisterAgent
 from ...protocol.messages.bounds import MAX_NAME_CHARS
-from ...protocol.messages.capabilities import OPERATIONS_CAPABILITY
 from ...protocol.messages.operations import (
+    BEING_MEASURED,
+    UNMEASURED,
     AcknowledgeOperation,
     ApplyOperations,
     ChangeResources,
@@ -28,15 +30,18 @@ from ...protocol.messages.operations import (
     ResourceState,
 )
 from ...protocol.messages.scheduler import OperationResult, Refused
-from ...protocol.resources.bundle import Resources
+from ...protocol.messages.values import FrameworkInfo, Task, VolumeMount
+from ...protocol.ownership import may_act_for
+from ...protocol.resources.bundle import MIB, Resource, Resources
+from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.operations import ResourceOperation, apply, redacted
 from ...protocol.senders import Sender
+from ...protocol.validation.mounts import shared_mounts
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
 from ..master_parts.offers import Offers
 from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
-from ..master_parts.tables.term_tables import TermTables
-from . import rules
+from ..master_parts.tables.term_tables import TermPart, TermTables
 from .ledger import Ledger, Pending, remembered
 
 REPEAT_US = 10 * SECOND_US
@@ -48,17 +53,101 @@ MAX_OPERATOR_OPERATIONS = 16
 """Operations in one ChangeResources."""
 
 
-class ResourceOperations:
+def order_error(access: Access, principal: Principal, operations: Sequence[ResourceOperation]) -> str | None:
+    """Why `principal` may not order these operations. A team may manage what is reserved for its roles. Reserving more
+    without an offer would bypass fair sharing and quotas, so that is for operators."""
+    if access.has(principal, "roles"):
+        return None
+    roles = {entry.role for operation in operations for entry in operation.resources}
+    if not access.enforced or any(operation.kind == "RESERVE" for operation in operations):
+        return f"This needs the cluster's key or the right 'roles'; '{principal}' has neither"
+    return access.roles_error(principal, sorted(roles))
+
+
+def framework_error(access: Access, operation: ResourceOperation, framework: FrameworkInfo, role: Role) -> str | None:
+    """Why a framework may not apply a valid operation to an offer for `role`. It may use what is reserved for a role
+    above its own, but not change it."""
+    for entry in operation.resources:
+        if operation.kind == "RESERVE" and entry.role != role:
+            return (
+                f"A reserve operation was attempted for a resource with role '{entry.role}', but the resource was"
+                f" allocated to role '{role}'"
+            )
+        if entry.role not in framework.roles:
+            return f"{entry} belongs to the role '{entry.role}', which is not one of the framework's roles"
+    return access.roles_error(framework.principal, (role, *sorted(operation.resources.roles())))
+
+
+def principal_error(operation: ResourceOperation, principal: Principal) -> str | None:
+    """Why `principal` may not apply a valid operation: it names another principal as the maker."""
+    for entry in operation.resources if operation.kind in ("RESERVE", "CREATE") else ():
+        details = entry.details or NO_DETAILS
+        named = details.reservations[-1].principal if operation.kind == "RESERVE" else details.volume.principal
+        if named and not may_act_for(Principal(named), principal):
+            return f"{entry} names the principal '{named}', but the operation comes from '{principal}'"
+    return None
+
+
+def users_of(agent: AgentEntry, volume: Resource) -> Iterator[tuple[str, str]]:
+    """The tasks and executors that use `volume`, each as (its framework, its id)."""
+
+    def uses(resources: Resources, mounts: Sequence[VolumeMount]) -> bool:
+        own = any(one.volume_id == volume.volume_id and one.role == volume.role for one in resources)
+        return own or any(one.volume_id == volume.volume_id and one.role == volume.role for one in mounts)
+
+    for task in agent.tasks:
+        if task.held and uses(task.resources, task.summary.mounts):
+            yield task.framework_id, task.task_id
+    for framework_id, executors in agent.executors.items():
+        yield from (
+            (framework_id, name) for name, one in executors.items() if uses(one.info.resources, one.info.command.mounts)
+        )
+
+
+def in_use_error(agent: AgentEntry, consumed: Resources) -> str | None:
+    """Why the volumes in `consumed` cannot be changed now."""
+    for volume in consumed.volumes():
+        if any(users_of(agent, volume)):
+            return f"Persistent volumes in use: '{volume.volume_id}'"
+    return None
+
+
+def shrink_error(agent: AgentEntry, operation: ResourceOperation) -> str | None:
+    """Why a valid operation would leave a volume smaller than its data, as far as the agent has reported that."""
+    if operation.kind != "SHRINK_VOLUME" or agent.ledger is None:
+        return None
+    (volume,) = operation.resources
+    used_bytes = agent.ledger.used_bytes.get((volume.role, volume.volume_id), 0)
+    if used_bytes == UNMEASURED:
+        return f"Volume '{volume.volume_id}' {BEING_MEASURED}; try again in a moment"
+    if used_bytes > operation.result.volumes().disk_bytes():
+        return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MB; delete files, or leave it that large"
+    return None
+
+
+def shared_volumes_error(task: Task, agent: AgentEntry, role: Role) -> str | None:
+    """Why a valid task in `role` cannot mount the volumes that are not among its resources."""
+    owner = task if task.executor is None else task.executor
+    usable = {(one.role, one.volume_id) for one in agent.ledger.shared.for_role(role)} if agent.ledger else set()
+    for mount in shared_mounts(owner.command, owner.resources) if owner.command is not None else ():
+        if (mount.role, mount.volume_id) not in usable:
+            return (
+                f"Volume '{mount.volume_id}' of role '{mount.role}' is neither among the task's resources nor a shared"
+                " volume of the offer"
+            )
+    return None
+
+
+def unshared(resources: Resources) -> Resources:
+    """The part of `resources` that is allocated to frameworks."""
+    return Resources(tuple(entry for entry in resources if not entry.is_shared))
+
+
+class ResourceOperations(TermPart):
     """Applies the operations of frameworks and operators, and follows them until they are acknowledged."""
 
     def __init__(self, tables: TermTables, offers: Offers) -> None:
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.journal = tables.journal
-        self.allocator = tables.allocator
-        self.outstanding = tables.outstanding
-        self.timers = tables.timers
-        self.replies = tables.replies
+        super().__init__(tables)
         self.offers = offers
         #: the agents with operations that are pending or not acknowledged
         self._open: dict[AgentEntry, Ledger] = {}
@@ -79,7 +168,7 @@ class ResourceOperations:
         framework_id, principal = framework.framework_id, framework.info.principal
         try:
             self._check(agent, principal, operation.operation_id, (operation,))
-            if problem := rules.framework_error(self.cluster.access, operation, framework.info, role):
+            if problem := framework_error(self.cluster.access, operation, framework.info, role):
                 raise InvalidInput(problem)
             if operation.operation_id and self._known(agent, framework_id, principal, operation.operation_id):
                 raise InvalidInput(f"Operation id '{operation.operation_id}' is in use: acknowledge its outcome first")
@@ -87,7 +176,7 @@ class ResourceOperations:
         except InvalidInput as error:
             self.refuse(ctx, framework, operation, f"{error}; on agent {agent.agent_id}")
             return None
-        consumed, result = rules.unshared(operation.consumed), rules.unshared(operation.result)
+        consumed, result = unshared(operation.consumed), unshared(operation.result)
         if consumed != operation.consumed:
             self._rescind(ctx, agent, operation.consumed - consumed)
         self.allocator.recover(framework_id, agent.agent_id, role, consumed)
@@ -104,7 +193,7 @@ class ResourceOperations:
 
     def _rescind(self, ctx: Context, agent: AgentEntry, gone: Resources) -> None:
         """Rescind the agent's offers that have any of these resources."""
-        offers = (one.offer for one in map(self.outstanding.get, self.outstanding.of_agent(agent.agent_id)) if one)
+        offers = (one.offer for one in self.outstanding.on_agent(agent.agent_id))
         stale = [one.offer_id for one in offers if gone.without(one.resources + one.shared_volumes) != gone]
         self.offers.rescind(ctx, stale, "operation")
 
@@ -150,7 +239,7 @@ class ResourceOperations:
 
     @handles(ChangeResources, sender=Sender.OWNER)
     def on_change_resources(self, ctx: Context, sender: Address, message: ChangeResources) -> None:
-        if problem := rules.order_error(self.cluster.access, ctx.principal, message.operations):
+        if problem := order_error(self.cluster.access, ctx.principal, message.operations):
             self.replies.refuse(ctx, sender, message, "unauthorized", problem, fatal=True)
             return
         agent = self.cluster.agents.get(message.agent_id)
@@ -173,7 +262,7 @@ class ResourceOperations:
             free = total.without(self.cluster.in_use(agent))
             for operation in message.operations:
                 total = self._converted(agent, ctx.principal, operation, total, free)
-                free = free - rules.unshared(operation.consumed) + rules.unshared(operation.result)
+                free = free - unshared(operation.consumed) + unshared(operation.result)
         except InvalidInput as error:
             ctx.send(sender, OperationResult(message.operation_id, False, reason, str(error)))
             return
@@ -197,10 +286,8 @@ class ResourceOperations:
         if not 0 < len(operations) <= MAX_OPERATOR_OPERATIONS or len(operation_id) > MAX_NAME_CHARS:
             raise InvalidInput(f"Give 1 to {MAX_OPERATOR_OPERATIONS} operations, and an id of at most 255 characters")
         for operation in operations:
-            if problem := operation.error() or rules.principal_error(operation, principal):
+            if problem := operation.error() or principal_error(operation, principal):
                 raise InvalidInput(problem)
-        if OPERATIONS_CAPABILITY not in agent.info.capabilities:
-            raise InvalidInput("The agent has no reservations or volumes in its version; upgrade it")
         statuses = agent.ledger.statuses() if agent.ledger else ()
         mine = [one for one in statuses if one.principal == principal and (one.framework_id or one.state == "PENDING")]
         if len(mine) >= MAX_OPEN_OPERATIONS:
@@ -216,13 +303,13 @@ class ResourceOperations:
     ) -> Resources:
         """Return `total` after an operation on the `free` resources. Raises InvalidInput."""
         consumed = operation.consumed
-        if problem := rules.in_use_error(agent, consumed):
+        if problem := in_use_error(agent, consumed):
             raise InvalidInput(problem)
         after = apply(operation, total) if total.contains(consumed) else None
-        if after is None or not free.contains(rules.unshared(consumed)):
+        if after is None or not free.contains(unshared(consumed)):
             there = redacted(total if after is None else free, partial(self.cluster.access.may_see_role, principal))
             raise InvalidInput(f"{there.brief() or 'Nothing'} does not contain {consumed.brief()}")
-        if problem := rules.shrink_error(agent, operation):
+        if problem := shrink_error(agent, operation):
             raise InvalidInput(problem)
         return after
 
@@ -253,7 +340,7 @@ class ResourceOperations:
         shown = (f"{one.kind} {one.resources.brief()}" if status.framework_id else one.kind for one in operations)
         cause = f"ordered by '{status.principal}': {', '.join(shown)}"
         self.journal.add(ctx, "resources-changed", cause, agent.agent_id, status.framework_id)
-        self.offers.want_allocation(ctx)
+        self.offers.schedule_allocation(ctx)
         self.timers.arm(ctx, "operations", REPEAT_US)
         return pending
 

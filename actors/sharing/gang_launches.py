@@ -1,31 +1,73 @@
-"""Launches a gang: the tasks of several accepts, on several agents, all or none."""
+"""Launches a gang: the tasks of several accepts, on several agents, all or none. Each task's environment gets its rank
+and the addresses of the others."""
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from ...protocol import environment
 from ...protocol.ids import host_of
 from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.scheduler import Accept, AcceptGang
+from ...protocol.messages.values import Launch, Task
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
 from ..master_parts.launches import Launches
 from ..master_parts.tables.entries import FrameworkEntry
 from ..master_parts.tables.offer_table import offers_error
-from ..master_parts.tables.term_tables import TermTables
-from .gang_ranks import with_ranks
+from ..master_parts.tables.term_tables import TermPart, TermTables
+
+MAX_ADDED_BYTES = 4 << 20
+"""The lists of addresses in all tasks for one agent, which must fit in a message."""
 
 
-class GangLaunches:
+def with_ranks(accepts: Sequence[Accept], hosts: Sequence[str]) -> list[Accept] | None:
+    """Return the accepts with the variables of their command tasks; `hosts` has the address of each accept's agent.
+    Ranks follow the order of the tasks, and a task group has one. None: the variables exceed MAX_ADDED_BYTES."""
+    members = [[task for launch in accept.operations for task in _members(launch)] for accept in accepts]
+    ports = [task.resources.ranges("ports") for local in members for task in local]
+    shared = {
+        environment.GANG_SIZE: str(len(ports)),
+        environment.GANG_HOSTS: ",".join(host for host, local in zip(hosts, members, strict=True) for _ in local),
+        **({environment.GANG_PORTS: ",".join(str(one[0][0]) for one in ports)} if all(ports) else {}),
+    }
+    shared_bytes, ranked, first = sum(map(len, shared.values())), [], 0
+    for accept, local in zip(accepts, members, strict=True):
+        if shared_bytes * sum(len(launch.tasks) for launch in accept.operations) > MAX_ADDED_BYTES:
+            return None
+        ranked.append(_ranked(accept, first, shared | {environment.GANG_LOCAL_SIZE: str(len(local))}))
+        first += len(local)
+    return ranked
+
+
+def _members(launch: Launch) -> Sequence[Task]:
+    """The tasks that have a rank of their own."""
+    return launch.tasks[:1] if launch.tasks and launch.tasks[0].group else launch.tasks
+
+
+def _ranked(accept: Accept, first_rank: int, shared: dict[str, str]) -> Accept:
+    launches, before = [], 0
+    for launch in accept.operations:
+        count, tasks = len(_members(launch)), []
+        for at, task in enumerate(launch.tasks):
+            local = before + min(at, count - 1)
+            own = {environment.GANG_RANK: str(first_rank + local), environment.GANG_LOCAL_RANK: str(local)}
+            command = task.command and replace(task.command, env=task.command.env | shared | own)
+            tasks.append(replace(task, command=command))
+        launches.append(replace(launch, tasks=tuple(tasks)))
+        before += count
+    return replace(accept, operations=tuple(launches))
+
+
+class GangLaunches(TermPart):
     """Validates every accept of a gang before it carries out the first."""
 
     def __init__(self, tables: TermTables, launches: Launches) -> None:
-        self.settings = tables.settings
-        self.outstanding = tables.outstanding
-        self.replies = tables.replies
+        super().__init__(tables)
         self.launches = launches
 
     @handles(AcceptGang, sender=Sender.FRAMEWORK)
@@ -45,7 +87,7 @@ class GangLaunches:
             refusal = TaskState.ERROR, Reason.TASK_GROUP_INVALID, text
         for accept in message.accepts:
             if refusal is None:
-                self.launches.use(ctx, framework, accept, MAX_GANG_TASKS)
+                self.launches.launch_on_offers(ctx, framework, accept, MAX_GANG_TASKS)
             else:
                 self.launches.refuse(ctx, framework, accept, *refusal)
 
@@ -76,5 +118,5 @@ class GangLaunches:
         if len(framework.tasks) + count > self.settings.max_tasks_per_framework:
             problem = f"it would exceed max_tasks_per_framework ({self.settings.max_tasks_per_framework})"
         for accept in message.accepts:
-            problem = problem or self.launches.rehearse(ctx, framework, accept)
+            problem = problem or self.launches.dry_run_error(ctx, framework, accept)
         return (TaskState.ERROR, Reason.TASK_GROUP_INVALID, f"The gang is invalid: {problem}") if problem else None

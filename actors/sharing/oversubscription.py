@@ -25,6 +25,8 @@ from ..composition import timer
 from ..settings import AgentSettings
 
 KINDS = ("cpus", "mem")
+INTERVAL_US = 2_000_000
+"""Interval of the measurements (Mesos: --oversubscribed_resources_interval, 15 s)."""
 SAMPLES = 5
 """The estimate follows the highest of this many measurements. A younger container counts with at least its request."""
 STEPS = 40
@@ -64,7 +66,7 @@ class Oversubscription:
     def begin(self, ctx: Context) -> None:
         """Start measuring, if oversubscription is on."""
         if self._settings.oversubscription_permille:
-            ctx.set_timer("oversubscription", self._settings.oversubscription_interval_ms * 1_000)
+            ctx.set_timer("oversubscription", INTERVAL_US)
 
     @timer("oversubscription")
     def measure(self, ctx: Context, _rest: str) -> None:

@@ -16,8 +16,7 @@ from itertools import islice
 from operator import itemgetter
 
 from ..actor import SECOND_US, Context
-from ..allocator.agent_pool import AgentPool
-from ..allocator.claims import Claim
+from ..allocator.agent_pool import AgentPool, Claim
 from ..allocator.nodes import RoleMember
 from ..allocator.quota_book import Meter
 from ..allocator.run import starving_clients
@@ -26,12 +25,10 @@ from ..allocator.vectors import Vector
 from ..composition import timer
 from ..master_parts.kills import Kills
 from ..master_parts.offers import CLAIMS_PASS_US, Offers
-from ..master_parts.tables.term_tables import TermTables
+from ..master_parts.tables.term_tables import TermPart, TermTables
+from .active_preemptions import Effort, Evictions, Owner
 from .consumption import in_offers
-from .efforts import Effort, Evictions, Owner
-from .sites import Sites
-from .unplaceable import unplaceable_clients
-from .victims import Need, Planner, Site
+from .victims import Need, Planner, Site, Sites, unplaceable_clients
 
 WORK_PER_PASS = 5_000
 """Demands, agents and tasks that the plans of one pass examine."""
@@ -52,13 +49,11 @@ MAX_DOUBLINGS = 6
 """The time-out of a hold doubles this often."""
 
 
-class Preemption:
+class Preemption(TermPart):
     """Plans, carries out and ends claims. It does nothing with an allocator that has no policy."""
 
     def __init__(self, tables: TermTables, offers: Offers, kills: Kills) -> None:
-        self.tables = tables
-        self.settings = tables.settings
-        self.cluster = tables.cluster
+        super().__init__(tables)
         self.offers = offers
         self.efforts: dict[RoleMember, Effort] = {}
         #: owner -> (its efforts in a row that were of no use, when it may begin the next)
@@ -100,11 +95,11 @@ class Preemption:
             key: one for key, one in self.pauses.items() if key in busy or ctx.now_us < one[1] + MAX_PAUSE_US
         }
         # Early in a term, agents that have not reported yet may have room.
-        recovered_us = self.tables.term.since_us + self.settings.quota_recovery_timeout_ms * 1_000
+        recovered_us = self.term.since_us + self.settings.quota_recovery_timeout_ms * 1_000
         is_recovering = self.cluster.not_reregistered and ctx.now_us < recovered_us
         is_finished = is_recovering or self._plan_all(ctx, ranges)
         if self.efforts or not is_finished:
-            self.tables.timers.arm(ctx, "claims", CLAIMS_PASS_US)
+            self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _priority_ranges(self, ctx: Context) -> PriorityRanges:
         """The priorities that count for holds. Work that can run nowhere would deny its team every hold, for ever."""
@@ -147,7 +142,7 @@ class Preemption:
         sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
         if not sites:
             return False
-        effort = Effort(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
+        effort = Effort.begin(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
         self._claim(ctx, effort, sites)
         for site in sites:
             for victim in site.victims:
@@ -171,7 +166,9 @@ class Preemption:
             ):
                 doublings = min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
                 self._claim(
-                    ctx, Effort(client, owner, ctx.now_us, self.settings.hold_timeout_ms * 1_000 << doublings), sites
+                    ctx,
+                    Effort.begin(client, owner, ctx.now_us, self.settings.hold_timeout_ms * 1_000 << doublings),
+                    sites,
                 )
                 ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
                 busy.add(owner)
@@ -257,7 +254,7 @@ class Preemption:
     def _offered(self, meter: Meter) -> int:
         if self._in_offers is None:
             assert self.state.book is not None  # it has the meter
-            self._in_offers = in_offers(self.state.book, self.tables.outstanding)
+            self._in_offers = in_offers(self.state.book, self.outstanding)
         return self._in_offers[meter]
 
     def _underway(self) -> Iterator[tuple[RoleMember, Vector]]:
@@ -278,9 +275,9 @@ class Preemption:
             claim = Claim(effort.client, site.claimed, effort.is_hold)
             effort.claims[site.pool] = self.state.claims[site.pool] = claim
             self.state.filters.drop_agent([effort.client], site.pool.agent_id)
-            self.state.touch(site.pool)
+            self.state.mark_changed(site.pool)
         self.efforts[effort.client] = effort
-        self.offers.want_allocation(ctx)
+        self.offers.schedule_allocation(ctx)
 
     # -- ending
 
@@ -293,7 +290,7 @@ class Preemption:
         if lost or ctx.now_us >= effort.deadline_us or not any(any(claim.vector) for claim in claims.values()):
             return True
         if client not in self.state.waiting:
-            return not self.tables.outstanding.count_of(client.framework_id)
+            return not self.outstanding.count_of(client.framework_id)
         is_answered = client.accepts > effort.accepts or any(pool.agent_id in client.filters for pool in claims)
         return effort.is_hold and (is_answered or ranges.is_outranked(client) or effort.exceeds_a_limit(self.state))
 
@@ -304,8 +301,8 @@ class Preemption:
         for pool, claim in effort.claims.items():
             if self.state.claims.get(pool) is claim:
                 del self.state.claims[pool]
-                self.state.touch(pool)
-        self.offers.want_allocation(ctx)
+                self.state.mark_changed(pool)
+        self.offers.schedule_allocation(ctx)
         failures = self.pauses.pop(effort.owner, (0, 0))[0]
         is_unused = effort.client.accepts == effort.accepts
         if is_unused or effort.is_hold:

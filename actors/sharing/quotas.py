@@ -11,22 +11,13 @@ from ...protocol.ids import Address, Role
 from ...protocol.messages.quotas import Quota, UpdateQuotas
 from ...protocol.messages.registry import Committed, QuotaRecord, SetQuotas, read_key
 from ...protocol.senders import Sender
-from ...protocol.validation.quotas import (
-    INVALID,
-    amounts_text,
-    excess,
-    lineage,
-    overcommitment,
-    update_error,
-    updated,
-)
+from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage, overcommitment, update_error, updated
 from ..actor import Context, handles
-from ..allocator.policy import policy_of
+from ..allocator.state import policy_of
 from ..composition import after_commit, recovers, timer
 from ..master_parts.offers import Offers
-from ..master_parts.proposals import Operation
-from ..master_parts.registry_client import RegistryClient, request_of
-from ..master_parts.tables.term_tables import TermTables
+from ..master_parts.registry_client import Operation, RegistryClient, request_of
+from ..master_parts.tables.term_tables import TermPart, TermTables
 from .consumption import capacity, consumed
 
 RECOVERY_CHECK_US = 50_000
@@ -34,16 +25,11 @@ RECOVERY_CHECK_US = 50_000
 USE_FORCE = "(use 'force' flag to bypass this check)"
 
 
-class Quotas:
+class Quotas(TermPart):
     """Keeps the quotas of the registry, the tables and the allocator equal."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers) -> None:
-        self.settings = tables.settings
-        self.cluster = tables.cluster
-        self.journal = tables.journal
-        self.outstanding = tables.outstanding
-        self.replies = tables.replies
-        self.timers = tables.timers
+        super().__init__(tables)
         self.policy = policy_of(tables.allocator)
         self.registry = registry
         self.offers = offers
@@ -75,7 +61,7 @@ class Quotas:
     def _apply(self, ctx: Context) -> None:
         if self.policy is not None:
             self.policy.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
-            self.offers.want_allocation(ctx)
+            self.offers.schedule_allocation(ctx)
 
     @handles(UpdateQuotas, sender=Sender.OPERATOR)
     def on_update_quotas(self, ctx: Context, sender: Address, message: UpdateQuotas) -> None:

@@ -181,7 +181,7 @@ def _play(trial: Trial, until_s: float | None, pdb: bool) -> TrialRun:
 
 
 def _show(run: TrialRun, trial: Trial, file: Path, mermaid: bool, svg: Path | None, quiet: bool) -> None:
-    from ...simulation.runs import diagram
+    from ...simulation.runs import failure_report as diagram
     from ...simulation.runs.failure_report import concerning, tell
 
     if run.sim is None:

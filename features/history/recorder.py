@@ -11,7 +11,7 @@ from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
 from ...actors.master_parts.leader_term import LeaderTerm
 from ...actors.master_parts.tables.entries import AgentEntry
-from ...actors.sharing.sites import KIND_LABEL
+from ...actors.sharing.victims import KIND_LABEL
 from ...protocol.ids import Address, AgentId, local
 from ...protocol.messages.bounds import MAX_ID_CHARS
 from ...protocol.messages.clients import QueryResult

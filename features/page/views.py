@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from ...actors.access.client_changes import restricted_agent
+from ...actors.access.visibility import restricted_agent
 from ...actors.actor import SECOND_US
 from ...actors.constraints import site_of
 from ...protocol.errors import InvalidInput

@@ -212,7 +212,7 @@ class Offer(Value, frozen=True):
     shared_volumes: Resources = Resources()
     """The agent's shared volumes that the role may use, even if they are in use. See `Command.mounts`."""
     max_queued: int = 0
-    """How many tasks may be queued behind one task (`Task.queued`); 0 if the master or the agent is too old."""
+    """How many tasks may be queued behind one task (`Task.queued`)."""
 
 
 class Launch(Value, frozen=True):
@@ -342,8 +342,6 @@ class AgentInfo(Value, frozen=True):
     """A warning for operators about how the agent is running; shown by `status` and `agents`."""
     http_port: int = 0
     """The HTTP port on the host of `address`; 0: none."""
-    capabilities: Few[Id[str]] = ()
-    """See capabilities.py."""
     unenforced: Few[Id[str]] = ()
     """What keeps it from separating teams, such as `cgroups` or `project-quotas`: see isolation/unenforced.py."""
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 
 from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS
-from ..messages.capabilities import CHECKS_CAPABILITY
 from ..messages.check_values import COMMAND, KINDS, Check
-from ..messages.values import AgentInfo, ContainerSpec, Task
+from ..messages.values import ContainerSpec, Task
 from ..resources.text import shown
 
 MIN_INTERVAL_MS = 100
@@ -31,13 +30,6 @@ def checks_error(task: Task) -> str | None:
         if problem := check_error(check, None if task.command is None else task.command.container):
             return f"Task uses invalid {purpose.replace('_', ' ')}: {problem}"
     return None
-
-
-def unsupported_error(task: Task, agent: AgentInfo) -> str | None:
-    """Return an error if the agent would run the task without its checks, or None."""
-    if CHECKS_CAPABILITY in agent.capabilities or not task.has_checks:
-        return None
-    return f"Agent {agent.hostname} is of a release without checks; upgrade it"
 
 
 def check_error(check: Check, container: ContainerSpec | None) -> str | None:

@@ -6,11 +6,9 @@ from collections.abc import Container, Sequence
 
 from ..ids import TaskId
 from ..messages.bounds import MAX_NAME_CHARS
-from ..messages.capabilities import GROUPS_CAPABILITY
-from ..messages.values import AgentInfo, Command, GroupVolume, Task
+from ..messages.values import Command, GroupVolume, Task
 from ..resources.bundle import Resources
 from ..resources.text import shown
-from .checks import unsupported_error
 from .container import DOCKER, mount_point_error
 from .rules import fits, task_error
 
@@ -22,13 +20,11 @@ MIXED = "A task group needs a Launch of its own, in which all tasks have the sam
 
 
 def group_error(
-    tasks: Sequence[Task], live: Container[TaskId], unreachable: Container[TaskId], offered: Resources, agent: AgentInfo
+    tasks: Sequence[Task], live: Container[TaskId], unreachable: Container[TaskId], offered: Resources
 ) -> str | None:
     """Return why the group cannot be launched on `offered`. `live` and `unreachable` are the framework's tasks."""
     if len(tasks) > MAX_GROUP_TASKS:
         return TOO_LARGE
-    if GROUPS_CAPABILITY not in agent.capabilities:
-        return f"Agent {agent.hostname} is of a release without task groups; upgrade it"
     if all(task.sidecar for task in tasks):
         return "All tasks of the group have 'sidecar' set; add the task that they serve"
     if any(task.queued for task in tasks):
@@ -41,7 +37,6 @@ def group_error(
             return f"Task has duplicate ID: {task.task_id}"
         seen.add(task.task_id)
         problem = "A task of a group needs a command" if task.command is None else task_error(task, live, unreachable)
-        problem = problem or unsupported_error(task, agent)
         if problem is None:
             offered, problem = fits(task, {}, offered)
         if problem is not None:

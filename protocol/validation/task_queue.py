@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..messages.capabilities import QUEUES_CAPABILITY
-from ..messages.values import AgentInfo, Task
+from ..messages.values import Task
 from ..task_state import Reason, TaskState
 
 MAX_QUEUED = 31
@@ -14,7 +13,7 @@ QUEUE_TIMEOUT_US = 1_000_000
 """An agent drops a task that has been queued for this long. So a queue delays the next offer of its resources by at
 most this time, beyond the one task that then runs."""
 DROP_REASON = Reason.TASK_KILLED_DURING_LAUNCH
-"""With DROPPED, it means only that a queue has ended. Older readers would refuse a new Reason."""
+"""With DROPPED, it means only that a queue has ended."""
 
 
 def is_queue_drop(state: str, reason: str) -> bool:
@@ -22,15 +21,10 @@ def is_queue_drop(state: str, reason: str) -> bool:
     return state == TaskState.DROPPED and reason == DROP_REASON
 
 
-def max_queued(agent: AgentInfo) -> int:
-    """The value of `Offer.max_queued` for this agent."""
-    return MAX_QUEUED if QUEUES_CAPABILITY in agent.capabilities else 0
-
-
-def queue_error(task: Task, first: Task, waiting: int, agent: AgentInfo) -> str | None:
+def queue_error(task: Task, first: Task, waiting: int) -> str | None:
     """Why `task` cannot be queued behind `first`, behind which `waiting` tasks are queued already; or None."""
-    if waiting >= (most := max_queued(agent)):
-        return f"Task is queued behind {waiting} others; agent {agent.hostname} takes {most} (Offer.max_queued)"
+    if waiting >= MAX_QUEUED:
+        return f"Task is queued behind {waiting} others; at most {MAX_QUEUED} may be (Offer.max_queued)"
     if task.resources != first.resources:
         return f"A queued task needs the resources of '{first.task_id}', {first.resources}, not {task.resources}"
     has_volume = task.resources.has_details and task.resources.volumes()

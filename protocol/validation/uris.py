@@ -45,7 +45,7 @@ def public_name(uri: Uri) -> str:
 
 
 def uri_error(uri: Uri) -> str | None:
-    """Why this cannot be fetched into a sandbox."""
+    """Return why the URI is invalid, or None."""
     for field, text in (("path", uri.path), ("output_file", uri.output_file)):
         if len(text) > MAX_PATH_CHARS:
             return f"'{field}' {shown(text)} has {len(text)} characters; no path has more than {MAX_PATH_CHARS}"

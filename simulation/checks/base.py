@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ...actors.agent_parts.ended_tasks import acknowledged_streams
 from ...actors.agent_parts.workload import TaskRun as AgentRun
 from ...actors.master import Master
-from ...actors.master_parts.tables.cluster_state import AgentEntry
+from ...actors.master_parts.tables.entries import AgentEntry
 from ...protocol.errors import DiskFull, InternalError
 from ...protocol.ids import FrameworkId, TaskId
 from ...protocol.messages.agents import AcknowledgeUpdate, RegisterAgent

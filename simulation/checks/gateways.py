@@ -1,16 +1,125 @@
-"""Invariants of gateways and HTTP frameworks. They hold once a cluster has been free of faults for some minutes."""
+"""Invariants of gateways, their mirrors, HTTP frameworks and web pages. They hold once a cluster has been free of
+faults for some minutes."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
+from ...actors.master import Master
+from ...features.gateway.mirroring.mirror import Mirror
+from ...features.gateway.mirroring.mirrored_state import Holder, MirroredAgent, MirroredFramework, MirroredState
+from ...protocol.ids import Term, id_number
+from ...protocol.messages.watching import Changes
+from ...protocol.resources.bundle import MILLI
 from ..cluster.cluster import SimCluster
-from ..cluster.gateways import SimGateway
-from ..cluster.http_scheduler import HttpScheduler
+from ..cluster.gateways import HttpScheduler, SimGateway, SimPage
 from ..world.world import InvariantViolation
-from .mirror import differences
 
 STEP_S = 5
+
+
+def check_pages(sim: SimCluster, pages: Sequence[SimPage], within_s: int = 60) -> None:
+    """Run until every page shows what the leader knows. Raises InvariantViolation if that takes longer than `within_s`,
+    if a page was ever sent the id or name of a framework that its principal may not see, or if a page's action was
+    accepted without an audit line of that principal. A failover within one write of an action may lose its line."""
+    found: list[str] = []
+    for _ in range(within_s):
+        sim.run(1)
+        for page in pages:
+            page.read()
+        leader = sim.leading()
+        found = ["no master leads"] if leader is None else [one for page in pages for one in _faults(page, leader)]
+        if not found:
+            return
+    raise InvariantViolation(found[0])
+
+
+def _faults(page: SimPage, leader: Master) -> Iterator[str]:
+    cluster = leader.cluster
+    for framework in (*cluster.frameworks.values(), *cluster.completed):
+        is_sent = any(word.encode() in page.received for word in (framework.framework_id, framework.info.name))
+        if is_sent and not cluster.access.may_see(page.principal, framework.info):
+            yield f"page-hides-other-teams: {page.principal} was told of {framework.info.name}"
+    expected = {id_number(key): cluster.in_use(agent).scalar("cpus") for key, agent in cluster.agents.items()}
+    expected |= {id_number(key): 0 for key, one in cluster.inactive_agents.items() if one.state != "gone"}
+    shown = {number: round(MILLI * sum(load[1] for load in tile[6])) for number, tile in page.tiles.items()}
+    if shown != expected:
+        yield f"page-equals-leader: {page.principal} sees the millicpus {shown} in use, and the leader {expected}"
+    yield from _action_faults(page, leader)
+    if b'{"failure":' in page.received:
+        yield f"page-equals-leader: a view of {page.principal} has failed"
+    if not page.exchange.open or page.parts.get("summary", {}).get("problems") is None:
+        yield f"page-equals-leader: {page.principal} has no current list of problems"
+
+
+def _action_faults(page: SimPage, leader: Master) -> Iterator[str]:
+    cluster, name = leader.cluster, page.principal
+    rights = {"name": name, "own": True} | {right: cluster.access.has(name, right) for right in ("kill", "hosts")}
+    if page.parts.get("rights") != rights:
+        yield f"page-acts-as-its-reader: {name} is shown the rights {page.parts.get('rights')}, and has {rights}"
+    accepted = [line.order for line in cluster.audit.lines(name, ()) if line.answer == "ok"]
+    for action, exchange in page.actions:
+        if exchange.status == 200 and not any(action["id"] in order for order in accepted):
+            yield f"page-acts-as-its-reader: {action} was accepted, and no audit line of {name} has it"
+
+
+def copy_of(master: Master) -> MirroredState:
+    """Return a fresh mirror of the master's state."""
+    mirror, rows = Mirror(), master.led.watchers.rows
+    rest = rows.everything()
+    while rest:
+        fields, told = rows.page(rest)
+        del rest[:told]
+        question = mirror.question
+        restarted = not question.copied
+        mirror.take(Changes(question.operation_id, Term(1), 1, len(rest), restarted, **fields))
+    return mirror.state
+
+
+def differences(kept: MirroredState, master: Master) -> list[str]:
+    """List where a mirror differs from the leading master's tables, or its indexes differ from its rows."""
+    true = copy_of(master)
+    found = [*_rows("master", {"": kept.master}, {"": true.master}), *_rows("weight", kept.weights, true.weights)]
+    found += _rows("quota", kept.quotas, true.quotas)
+    found += _rows("task", kept.tasks, true.tasks)
+    found += _rows("offer", kept.offers, true.offers)
+    found += _rows("executor", kept.executors, true.executors)
+    found += _holders("agent", kept.agents, true.agents)
+    found += _holders("framework", kept.frameworks, true.frameworks)
+    return found
+
+
+def _rows(kind: str, ours: Mapping[Any, Any], theirs: Mapping[Any, Any]) -> Iterator[str]:
+    for key in ours.keys() - theirs.keys():
+        yield f"{kind} {key} is not there any more: {ours[key]}"
+    for key, row in theirs.items():
+        if key not in ours:
+            yield f"{kind} {key} is missing: {row}"
+        elif ours[key] != row:
+            yield f"{kind} {key} is kept as {ours[key]}, and is {row}"
+
+
+def _holders(
+    kind: str,
+    ours: Mapping[Any, MirroredAgent | MirroredFramework],
+    theirs: Mapping[Any, MirroredAgent | MirroredFramework],
+) -> Iterator[str]:
+    yield from _rows(
+        kind, {name: one.row for name, one in ours.items()}, {name: one.row for name, one in theirs.items()}
+    )
+    for name in ours.keys() & theirs.keys():
+        yield from _index(f"{kind} {name}", ours[name], theirs[name])
+
+
+def _index(who: str, ours: Holder, theirs: Holder) -> Iterator[str]:
+    for name in ("tasks", "unreachable", "ended", "offers", "executors"):
+        mine, true = getattr(ours, name, {}), getattr(theirs, name, {})
+        if mine != true:
+            yield f"{who} lists as {name} {sorted(mine)}, and has {sorted(true)}"
+    if Counter(ours.states) != Counter(theirs.states):
+        yield f"{who} counts {dict(ours.states)}, and has {dict(theirs.states)}"
 
 
 def settle(sim: SimCluster, gateways: Sequence[SimGateway], clients: Sequence[HttpScheduler], within_s: int) -> None:

@@ -1,14 +1,106 @@
-"""Invariants of cordons and drains."""
+"""Invariants of hosts: cordons and drains, quarantine, and agents that start from a cloned disk."""
 
 from __future__ import annotations
 
 from ...features.jobs.service.scheduler import Service
+from ...protocol.ids import Address, AgentId, FrameworkId, TaskId, node_of
 from ...protocol.messages.agents import KillTask, RunTasks
 from ...protocol.messages.base import Message
-from ...protocol.ownership import DRAIN
+from ...protocol.messages.scheduler import Subscribed, Update
+from ...protocol.ownership import DRAIN, TRUSTED
+from ...protocol.task_state import TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
 from .base import ClusterInvariant, TaskKey
+
+NOT_HERE = (TaskState.DROPPED, TaskState.ERROR)
+
+
+class QuarantineNeedsEvidence(ClusterInvariant):
+    """A host is withheld only from frameworks whose own tasks failed on it and ran on another. It is quarantined only
+    if that holds for two frameworks that are not of one client key. No task is launched against either measure."""
+
+    name = "quarantine-needs-evidence"
+    looks_at = ("timer", RunTasks)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: what agents have reported, and the owner of each framework
+        self._failed: dict[AgentId, dict[FrameworkId, set[tuple[TaskId, str]]]] = {}
+        self._ran_on: dict[FrameworkId, set[AgentId]] = {}
+        self._owners: dict[FrameworkId, str] = {}
+        self._broken = ""
+        for kind in (Update, RunTasks, Subscribed):
+            sim.world.listen(kind, self._sent)
+
+    def _sent(self, host: str, message: Message) -> None:
+        if isinstance(message, Update):
+            status = message.status
+            if status.state is TaskState.FAILED:
+                failed = self._failed.setdefault(status.agent_id, {}).setdefault(message.framework_id, set())
+                failed.add((status.task_id, status.update_id))  # a framework may use a task's id again
+            elif status.state in (TaskState.RUNNING, TaskState.FINISHED):
+                self._ran_on.setdefault(message.framework_id, set()).add(status.agent_id)
+            return
+        assert isinstance(message, RunTasks | Subscribed)
+        cluster = next((one.actor.cluster for one in self.sim.masters if one.name == host and one.leads), None)
+        if cluster is None or (framework := cluster.frameworks.get(message.framework_id)) is None:
+            return
+        self._owners[message.framework_id] = framework.info.principal
+        if isinstance(message, RunTasks) and cluster.withheld:
+            task = framework.tasks.get(message.tasks[0].task_id)
+            if task is not None and (agent := cluster.agents.get(task.agent_id)) is not None:
+                is_barred = agent.quarantine or task.framework_id in cluster.withheld.get(task.agent_id, ())
+                self._broken = f"{host} launches {task.task_id} on {task.agent_id}" if is_barred else self._broken
+
+    def look(self, event: Event) -> None:
+        self.finish()
+
+    def finish(self) -> None:
+        if self._broken:
+            self.fail(f"{self._broken}, which is set aside")
+        for cluster in (master.actor.cluster for master in self.sim.masters if master.leads):
+            for agent_id, frameworks in cluster.withheld.items():
+                witnesses = {
+                    framework_id
+                    for framework_id, tasks in self._failed.get(agent_id, {}).items()
+                    if len(tasks) >= cluster.settings.quarantine_failures
+                    and self._ran_on.get(framework_id, set()) - {agent_id}
+                }
+                if others := frameworks - witnesses:
+                    self.fail(f"{agent_id} is withheld from {min(others)} without evidence against the host")
+                owners = {self._owners.get(one, "") for one in witnesses}
+                is_proved = len(owners) > 1 or (len(witnesses) > 1 and owners <= TRUSTED)
+                if agent_id in cluster.agents and cluster.agents[agent_id].quarantine and not is_proved:
+                    self.fail(f"{agent_id} is quarantined on the word of {', '.join(owners)} alone")
+
+
+class OnlyOnesOwnTasks(ClusterInvariant):
+    """An agent reports only on tasks that were launched on its machine, except to report a task as missing."""
+
+    name = "only-ones-own-tasks"
+    looks_at = (RunTasks, Update)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: agent's host -> the tasks it was ordered to run
+        self._told: dict[str, set[TaskKey]] = {}
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, RunTasks):
+            told = self._told.setdefault(event.host, set())
+            told.update((message.framework_id, task.task_id) for task in message.tasks)
+        elif isinstance(message, Update) and self.sim.is_master(event.host):
+            host = self.sim.world.nodes.get(node_of(Address(event.sender)), "")
+            if not any(agent.host.name == host for agent in self.sim.agents):
+                return  # not from an agent; the task's outcome shows whether it was ignored
+            status = message.status
+            if status.state not in NOT_HERE and (message.framework_id, status.task_id) not in self._told.get(host, ()):
+                self.fail(f"{host} says that {status.task_id} is {status.state}, which another machine was told to run")
+
+
+MACHINES: tuple[type[ClusterInvariant], ...] = (OnlyOnesOwnTasks,)
 
 
 class CordonsAreRespected(ClusterInvariant):

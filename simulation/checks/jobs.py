@@ -1,17 +1,358 @@
-"""Invariants of jobs: one scheduler at a time, no task launched twice, and one batch per time of a cron job."""
+"""Invariants of jobs and of `Commands`: schedulers, the order of batches, and the updates, placement and discovery
+of services."""
 
 from __future__ import annotations
 
+from ...actors.agent_parts.workload import TaskRun
+from ...actors.constraints import Operator, Site, site_of
+from ...features.commands.runs import JobRun
+from ...features.jobs.batch.order import INDEX, Kept
+from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.batch.state import LOST
 from ...features.jobs.cron import CRON_LABEL, SCHEDULED_TIME
 from ...features.jobs.hosting.log import JobLog
 from ...features.jobs.hosting.submission import read_state
-from ...protocol.ids import FrameworkId
+from ...features.jobs.service.scheduler import Service
+from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
+from ...features.jobs.specs.jobs import START_FIRST, BatchSpec
+from ...protocol.ids import AgentId, ContainerId, FrameworkId
+from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
+from ...protocol.messages.containers import KillContainer, LaunchContainer
 from ...protocol.messages.jobs import SubmitJob, WriteJob
-from ...protocol.messages.scheduler import Accept, Subscribe
+from ...protocol.messages.scheduler import Accept, AcceptGang, Kill, Offers, Subscribe, Update
+from ...protocol.messages.values import Task
+from ...protocol.task_state import TERMINAL, TaskState
 from ..cluster.cluster import SimCluster
+from ..cluster.frameworks import SimFramework
+from ..cluster.sample_frameworks import JOB, CommandUser, JobRecord
 from ..world.trace import Event
-from .base import ClusterInvariant, TaskKey
+from .base import AGENT, ClusterInvariant, TaskKey
+
+CLOCK_TOLERANCE = 0.9
+"""The share of a delay that must pass in true time: an agent's clock may run fast."""
+GroupKey = tuple[FrameworkId, str]
+
+
+class NoCommandTwice(ClusterInvariant):
+    """The command of a job starts at most once, plus once for each of its retries. Counted on the agents' hosts."""
+
+    name = "no-command-twice"
+    looks_at = (LaunchContainer,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._started: dict[str, set[ContainerId]] = {}
+
+    def look(self, event: Event) -> None:
+        launch = event.message
+        assert isinstance(launch, LaunchContainer)
+        if (job_id := launch.command.env.get(JOB)) is None or event.sender != AGENT:
+            return
+        agent = self.agent_on(event.host)
+        if agent is None or launch.container_id not in agent.survivors.containers:
+            return  # the launch has failed
+        started = self._started.setdefault(job_id, set())
+        started.add(launch.container_id)
+        for mine in self.sim.frameworks:
+            for run in mine.framework.records if isinstance(mine.framework, CommandUser) else ():
+                if run.job_id == job_id and len(started) > 1 + run.spec.retries:
+                    self.fail(f"{job_id} was started {len(started)} times, and has {run.spec.retries} retries")
+
+
+class JobsOfAGangGoTogether(ClusterInvariant):
+    """The jobs of a gang are launched by one message, which the master carries out for all of them or for none."""
+
+    name = "jobs-of-a-gang-go-together"
+    looks_at = (Accept,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        sim.world.listen(Accept, self._sent)
+        sim.world.listen(AcceptGang, self._sent)
+        #: Found while the framework sends, where an exception would count as its own.
+        self._fault = ""
+
+    def look(self, event: Event) -> None:
+        if self._fault:
+            self.fail(self._fault)
+
+    def _sent(self, _host: str, message: object) -> None:
+        assert isinstance(message, Accept | AcceptGang)
+        accepts, is_atomic = (message.accepts, True) if isinstance(message, AcceptGang) else ((message,), False)
+        tasks = [task for accept in accepts for launch in accept.operations for task in launch.tasks]
+        launched = {task.command.env.get(JOB) for task in tasks if task.command is not None} - {None}
+        for mine in self.sim.frameworks if launched else ():
+            for run in mine.framework.records if isinstance(mine.framework, CommandUser) else ():
+                gang = {member.job_id for member in run.gang}
+                if gang & launched and not (is_atomic and gang == launched):
+                    self._fault = f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}"
+
+
+class EveryJobEnds(ClusterInvariant):
+    """A job gets one result, as its last news, before its scheduler stops; `settle` waits for that stop. A finished
+    job's output has arrived by then, or its loss was reported."""
+
+    name = "every-job-ends"
+
+    def finish(self) -> None:
+        for mine in self.sim.frameworks:
+            if isinstance(mine.framework, CommandUser):
+                for run, record in mine.framework.records.items():
+                    self._judge(run, record, mine.ended)
+
+    def _judge(self, run: JobRun, record: JobRecord, has_ended: bool) -> None:
+        if not record.results:
+            if has_ended:
+                self.fail(f"{run.job_id} has no result, and its scheduler has stopped")
+        elif len(record.results) > 1 or not record.states[-1].is_terminal:
+            self.fail(f"{run.job_id} had news after its result: {', '.join(record.states)}")
+        elif record.results[0].ok and run.streams and run.spec.command[0] == "echo" and not record.output_lost:
+            written = " ".join(run.spec.command[1:]).encode() + b"\n"
+            if not record.output["stdout"].endswith(written):
+                self.fail(f"{run.job_id} wrote {written!r}, and was done after {record.output['stdout']!r}")
+
+
+COMMANDS: tuple[type[ClusterInvariant], ...] = (NoCommandTwice, JobsOfAGangGoTogether, EveryJobEnds)
+
+
+class SignalledAfterTheDelay(ClusterInvariant):
+    """A kill request for a running task leads to a signal only after the task's shutdown delay, unless the kill is
+    forced."""
+
+    name = "signalled-after-the-delay"
+    looks_at = (KillContainer,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._not_before_us: dict[TaskKey, int] = {}
+        sim.world.listen(KillTask, self._requested)
+
+    def _requested(self, _host: str, message: object) -> None:
+        assert isinstance(message, KillTask)
+        for agent in (one for one in self.sim.agents if one.up):
+            run = agent.actor.workload.run(message.framework_id, message.task_id)
+            if run is not None and run.task.shutdown_delay_ms and run.stream.state is TaskState.RUNNING:
+                delay_us = int(run.task.shutdown_delay_ms * 1_000 * CLOCK_TOLERANCE)
+                self._not_before_us.setdefault((run.framework_id, message.task_id), self.sim.world.now_us + delay_us)
+
+    def look(self, event: Event) -> None:
+        message, agent = event.message, self.agent_on(event.host) if self._not_before_us else None
+        if not isinstance(message, KillContainer) or event.sender != AGENT or agent is None or not agent.up:
+            return
+        workload = agent.actor.workload
+        run = workload.containers.get(message.container_id)
+        if not isinstance(run, TaskRun) or workload.frameworks[run.framework_id].leaving:
+            return
+        early_us = self._not_before_us.pop((run.framework_id, run.task.task_id), 0) - self.sim.world.now_us
+        if early_us > 0 and message.grace_ms and not run.task.max_completion_ms:
+            self.fail(f"{run.task.task_id} is signalled {early_us} us before the end of its shutdown delay")
+
+
+class CopiesKeepTheirDistance(ClusterInvariant):
+    """No attribute value has more copies of a service's current version than UNIQUE or MAX_PER allows. The check uses
+    its own record of the agents, which outlives the scheduler."""
+
+    name = "copies-keep-their-distance"
+    looks_at = (Offers,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._sites: dict[AgentId, Site] = {}
+
+    def look(self, event: Event) -> None:
+        mine = next((one for one in self.sim.frameworks if one.name == event.host), None)
+        if mine is None or not isinstance(event.message, Offers) or not isinstance(mine.framework, Service):
+            return
+        if all(event.sender != master.address for master in self.sim.masters):
+            return
+        self._sites |= {offer.agent_id: site_of(offer) for offer in event.message.offers}
+        state = mine.framework.state
+        for limit in (one for one in state.wanted.constraints if one.operator in (Operator.UNIQUE, Operator.MAX_PER)):
+            copies = [copy for copy in state.places() if copy.task_id and copy.version == state.version]
+            values = [self._sites[copy.agent_id][limit.name] for copy in copies]
+            if any(values.count(value) > int(limit.value or 1) for value in values):
+                self.fail(f"{state.spec.name} has {limit}, and copies at {sorted(values)}")
+
+
+class NoCopyEndedTooSoon(ClusterInvariant):
+    """A `start-first` service kills a running copy only after its replacement has run, so applying a version never
+    reduces the number of running copies."""
+
+    name = "no-copy-ended-too-soon"
+    looks_at = (Update, Kill)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: (framework, copy) -> number of each task reported as running -> whether it is still alive
+        self._ran: dict[tuple[FrameworkId, str], dict[int, bool]] = {}
+        #: Tasks that were unreachable. The service has replaced them and does not want them back.
+        self._away: set[TaskKey] = set()
+        #: Tasks whose checks do not pass. They serve nobody, so they count neither as copies nor as replacements.
+        self._unready: set[TaskKey] = set()
+        self._judged: set[TaskKey] = set()
+        self._broken = ""
+        """A pending violation. Raised at the next event, because the framework's handler is still running."""
+        sim.world.listen(Kill, self._told)
+
+    def look(self, event: Event) -> None:
+        self.finish()
+        message = event.message
+        if not isinstance(message, Update) or self.sim.is_master(event.host):
+            return
+        task_id, state = message.status.task_id, message.status.state
+        copy, _, generation = task_id.rpartition(".")
+        if state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
+            self._away.add((message.framework_id, task_id))
+        elif generation.isdecimal():
+            ran = self._ran.setdefault((message.framework_id, copy), {})
+            if state is TaskState.RUNNING and message.status.healthy is False:
+                self._unready.add((message.framework_id, task_id))
+            elif state is TaskState.RUNNING:
+                service = self._service_on(event.host)
+                if service is None or task_id not in service.state.leaving:  # else its kill waits only for the disk
+                    self._unready.discard((message.framework_id, task_id))
+                ran.setdefault(int(generation), True)
+            elif state in TERMINAL and int(generation) in ran:
+                ran[int(generation)] = False
+            elif state in TERMINAL:
+                self._judged.add((message.framework_id, task_id))  # its RUNNING may still arrive, and is then stale
+
+    def finish(self) -> None:
+        if self._broken:
+            self.fail(self._broken)
+
+    def _service_on(self, host: str) -> Service | None:
+        mine = next((one.framework for one in self.sim.frameworks if one.name == host), None)
+        return mine if isinstance(mine, Service) else None
+
+    def _told(self, host: str, message: Message) -> None:
+        """Check a framework's request to kill a task."""
+        service = self._service_on(host)
+        if not isinstance(message, Kill) or service is None:
+            return
+        key = (message.framework_id, message.task_id)
+        if key in self._judged or key in self._away:
+            return
+        self._judged.add(key)
+        if key in self._unready:
+            return
+        state = service.state
+        copy, _, generation = message.task_id.rpartition(".")
+        index = int(copy.rpartition(".")[2])
+        if state.removing or index >= state.spec.instances or state.spec.update.order != START_FIRST:
+            return
+        if state.trial.stopped and message.task_id in state.leaving:
+            return  # a successor that never became a copy: its update has failed
+        if message.agent_id in state.draining and state.running >= state.spec.minimum:
+            return  # a drain may stop copies above the minimum
+        ran, this = self._ran.get((message.framework_id, copy), {}), int(generation)
+        if ran.get(this) and not any(other > this or runs for other, runs in ran.items() if other != this):
+            self._broken = f"{host} ends {message.task_id}, and no other task of copy {index} has run"
+
+
+SERVICES: tuple[type[ClusterInvariant], ...] = (NoCopyEndedTooSoon,)
+"""The service invariants that `cluster` checks."""
+
+
+def _result(mine: SimFramework) -> str:
+    return FINISHED if mine.framework.state.outcome == "finished" else FAILED
+
+
+class MaxRunningIsKept(ClusterInvariant):
+    """A group never has more than `max_running` running instances, as far as its batch knows. Only the driver's view
+    counts, because until it reconciles, a restarted batch assumes that every task not recorded as ended runs."""
+
+    name = "max-running-is-kept"
+    looks_at = (Offers,)
+
+    def look(self, event: Event) -> None:
+        mine = next((one for one in self.sim.frameworks if one.name == event.host), None)
+        if mine is None or not mine.up or not isinstance(mine.framework, Batch):
+            return
+        known = mine.driver.known.tasks
+        running = [name for task_id, (name, _) in mine.framework.state.running.items() if task_id in known]
+        for group in mine.framework.spec.task:
+            if group.max_running and (count := running.count(group.name)) > group.max_running:
+                self.fail(f"{mine.name} has {count} of {group.name} running, and asked for {group.max_running} at most")
+
+
+class NothingRunsBeforeItsTurn(ClusterInvariant):
+    """A task launches only after its dependencies have ended as required; if it requires success, never after a
+    failure. Checked against the updates that the batch received in all of its processes."""
+
+    name = "nothing-runs-before-its-turn"
+    looks_at = (Accept, Update)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._instance_of: dict[TaskKey, tuple[GroupKey, int]] = {}
+        self._over: set[TaskKey] = set()
+        #: group -> its tasks without a terminal update; the indexes of its finished instances
+        self._live: dict[GroupKey, set[TaskKey]] = {}
+        self._finished: dict[GroupKey, set[int]] = {}
+        #: Every address that a framework has launched from: an accept may arrive after its process has ended.
+        self._senders: dict[str, SimFramework] = {}
+        sim.world.listen(Accept, self._sent)
+        sim.world.listen(AcceptGang, self._sent)
+
+    def _sent(self, host: str, _message: object) -> None:
+        self._senders.update((one.host.address("framework"), one) for one in self.sim.frameworks if one.name == host)
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, Update) and not self.sim.is_master(event.host):
+            self._told((message.framework_id, message.status.task_id), message.status.state)
+        elif isinstance(message, Accept) and self.sim.is_master(event.host):
+            # Match by sender, because a hostile client may name any framework.
+            mine = self._senders.get(event.sender)
+            if mine is not None and isinstance(mine.framework, Batch):
+                for task in [task for launch in message.operations for task in launch.tasks if not task.sidecar]:
+                    self._launched(mine, task)
+
+    def _told(self, key: TaskKey, state: TaskState) -> None:
+        if state not in TERMINAL and state not in LOST:
+            return
+        self._over.add(key)
+        if key in self._instance_of:
+            group, index = self._instance_of[key]
+            self._live[group].discard(key)
+            if state is TaskState.FINISHED:
+                self._finished[group].add(index)
+
+    def _launched(self, mine: SimFramework, task: Task) -> None:
+        assert task.command is not None
+        key = (mine.framework_id, task.task_id)
+        name = task.name.partition("/")[2].partition(" ")[0]  # its item may follow
+        group, index = (mine.framework_id, name), int(task.command.env[INDEX])
+        self._instance_of[key] = (group, index)
+        self._finished.setdefault(group, set())
+        live = self._live.setdefault(group, set())
+        if key not in self._over:  # otherwise this launch is stale and has no effect
+            live.add(key)
+        spec = mine.framework.spec
+        for framework_id, condition in spec.others():
+            other = next(one for one in self.sim.frameworks if one.framework_id == framework_id)
+            if not other.ended or condition not in (ENDED, _result(other)):
+                self.fail(f"{mine.name} has launched {task.task_id}, and runs after {framework_id}:{condition}")
+        for dependency in spec.dependencies()[name]:
+            if not self._met(mine, dependency, index):
+                self.fail(f"{mine.name} has launched {task.task_id}, which runs after {':'.join(dependency)}")
+
+    def _met(self, mine: SimFramework, dependency: Dependency, index: int) -> bool:
+        name, condition = dependency
+        finished, live = (known.get((mine.framework_id, name), set()) for known in (self._finished, self._live))
+        if condition == SAME_INDEX:
+            return index in finished
+        spec: BatchSpec = mine.framework.spec
+        known: dict[tuple[str, int], Kept] = mine.framework.state.instances
+        awaited = set(next(one.chosen() for one in spec.task if one.name == name)) - finished
+        all_finished = all((name, one) in known and known[name, one].state == "cancelled" for one in awaited)
+        return {FINISHED: all_finished, FAILED: not all_finished and not live, ENDED: not live}[condition]
+
+
+BATCHES: tuple[type[ClusterInvariant], ...] = (MaxRunningIsKept, NothingRunsBeforeItsTurn)
+"""The batch invariants that `cluster` checks."""
 
 
 class OneSchedulerPerJob(ClusterInvariant):

@@ -188,7 +188,9 @@ class SilenceStarvesNobody(ClusterInvariant):
             for framework_id, framework in master.cluster.frameworks.items()
             if framework.connected
             and not master.offers.of_framework(framework_id)
-            and master.led.offers.backoff.may_have(framework_id, framework.info.principal)  # else it was silent itself
+            and master.led.offers.backoff.is_eligible(
+                framework_id, framework.info.principal
+            )  # else it was silent itself
         }
         before_us, self._wanted_us = self._wanted_us, {}
         for offer_id, since_us in self._offered_us.items():

@@ -1,20 +1,160 @@
-"""Invariants of tasks: no task is lost or run twice."""
+"""Invariants of tasks: none is lost or run twice; groups, queues and health checks keep their rules."""
 
 from __future__ import annotations
 
+from collections import Counter
+
+from ...actors.agent_parts.workload import TaskRun
 from ...actors.master import Master
 from ...actors.master_parts.tables.entries import TaskEntry
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
-from ...protocol.messages.agents import RegisterAgent
+from ...protocol.messages.agents import RegisterAgent, RunTasks
 from ...protocol.messages.base import Message
+from ...protocol.messages.check_values import GENERAL, HEALTH, Check
+from ...protocol.messages.checks import ProbeResult, StartCheck
 from ...protocol.messages.containers import ContainerExited, ContainersRecovered, LaunchContainer
 from ...protocol.messages.executors import LaunchTasks
-from ...protocol.messages.scheduler import Accept, Update
+from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
 from ...protocol.messages.values import Status
 from ...protocol.task_state import TERMINAL, TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
 from .base import AGENT, ClusterInvariant, TaskKey
+
+
+class HealthFollowsProbes(ClusterInvariant):
+    """A task is reported healthy only after its health check and its readiness check have passed, and is killed as
+    unhealthy only after enough failed probes."""
+
+    name = "health-follows-probes"
+    looks_at = (Update,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._checks: dict[ContainerId, dict[str, Check]] = {}
+        #: Results by container, purpose and whether the probe passed.
+        self._results: Counter[tuple[ContainerId, str, bool]] = Counter()
+        sim.world.listen(StartCheck, self._note)
+        sim.world.listen(ProbeResult, self._note)
+
+    def _note(self, host: str, message: Message) -> None:
+        """Any host may send any message, so the checks are taken from the agent's own task."""
+        agent = next((one for one in self.sim.agents if one.name == host and one.up), None)
+        if agent is None:
+            return
+        if isinstance(message, StartCheck):
+            if isinstance(run := agent.actor.workload.containers.get(message.launch.container_id), TaskRun):
+                self._checks[run.container_id] = run.task.checks()
+        elif isinstance(message, ProbeResult):
+            check = self._checks.get(message.container_id, {}).get(message.purpose)
+            if check is not None:
+                self._results[message.container_id, message.purpose, check.passes(message.code)] += 1
+
+    def look(self, event: Event) -> None:
+        if self._checks and isinstance(event.message, Update):
+            self._judge(event.message.status)
+
+    def _judge(self, status: Status) -> None:
+        for purpose, check in self._checks.get(status.container_id, {}).items():
+            if status.healthy and purpose != GENERAL and not self._results[status.container_id, purpose, True]:
+                self.fail(f"{status.task_id} is reported healthy although its {purpose} has never passed")
+            failures = self._results[status.container_id, purpose, False]
+            if purpose == HEALTH and status.is_killed_as_unhealthy and failures < check.consecutive_failures:
+                self.fail(f"{status.task_id} was killed as unhealthy after only {failures} failed probes")
+
+
+class QueuedTasksTakeTurns(ClusterInvariant):
+    """A queued task starts only after the container before it in its queue has exited with status 0."""
+
+    name = "queued-tasks-take-turns"
+    looks_at = (RunTasks, LaunchContainer, ContainerExited)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: (host, task) -> the containers of its queue so far; the members of a queue share the list
+        self._started: dict[tuple[str, TaskKey], list[str]] = {}
+        self._succeeded: set[str] = set()
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, RunTasks):
+            self._note_queues(event.host, message)
+        elif isinstance(message, ContainerExited):
+            if self._started and message.exit_status == 0:
+                self._succeeded.add(message.container_id)
+        elif isinstance(message, LaunchContainer) and self._started and event.sender == AGENT:
+            self._judge(event.host, message)
+
+    def _note_queues(self, host: str, order: RunTasks) -> None:
+        """A task id can be used again, so the newest order that names it decides its queue."""
+        if self._started:
+            for task in order.tasks:
+                self._started.pop((host, (order.framework_id, task.task_id)), None)
+        for before, task in zip(order.tasks, order.tasks[1:], strict=False):
+            if task.queued:
+                started = self._started.setdefault((host, (order.framework_id, before.task_id)), [])
+                self._started[host, (order.framework_id, task.task_id)] = started
+
+    def _judge(self, host: str, launch: LaunchContainer) -> None:
+        agent = self.agent_on(host)
+        run = agent.actor.workload.containers.get(launch.container_id) if agent and agent.up else None
+        if not isinstance(run, TaskRun):
+            return
+        started = self._started.get((host, (run.framework_id, run.task.task_id)))
+        if started and started[-1] not in self._succeeded:
+            self.fail(f"{host} starts {run.task.task_id}, although {started[-1]} before it has not finished")
+        if started is not None:
+            started.append(launch.container_id)
+
+
+class GroupsShareTheirFate(ClusterInvariant):
+    """A group reaches its agent whole. Once the agent has reported a member's failure, it is ending all the others.
+    Sidecars are ended after the last other task. The default executor ends only after a whole group."""
+
+    name = "groups-share-their-fate"
+    looks_at = (Accept, RunTasks, Update, ExecutorLost)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._members: dict[tuple[FrameworkId, TaskId], list[TaskId]] = {}
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, Accept):
+            for launch in message.operations:
+                members = [task.task_id for task in launch.tasks if task.group]
+                self._members |= {(message.framework_id, task_id): members for task_id in members}
+        elif isinstance(message, RunTasks) and self._members:
+            sent = [task.task_id for task in message.tasks if task.group]
+            if sent and sent != self._members.get((message.framework_id, sent[0]), sent):
+                self.fail(f"{event.host} was sent only {sent} of a group")
+        elif isinstance(message, ExecutorLost) and self._members:
+            self._judge_executor(message)
+        elif isinstance(message, Update) and self._members:
+            status = message.status
+            if status.update_id and status.state in (TaskState.FAILED, TaskState.KILLED, TaskState.FINISHED):
+                self._judge_others(message.framework_id, status)
+
+    def _judge_others(self, framework_id: FrameworkId, ended: Status) -> None:
+        for agent in (one for one in self.sim.agents if one.up):
+            members = self._members.get((framework_id, ended.task_id), ())
+            runs = (agent.actor.workload.run(framework_id, task_id) for task_id in members)
+            live = [run for run in runs if run is not None and not run.stream.terminal]
+            only_sidecars = all(run.task.sidecar for run in live)
+            for run in live:
+                must_end = only_sidecars if run.task.sidecar else ended.state is not TaskState.FINISHED
+                if must_end and run.stream.state is not TaskState.KILLING:
+                    self.fail(f"{run.task.task_id} goes on although {ended.task_id} of its group is {ended.state}")
+
+    def _judge_executor(self, lost: ExecutorLost) -> None:
+        for agent in (one for one in self.sim.agents if one.agent_id == lost.agent_id):
+            workload = agent.actor.workload
+            for run in workload.runs():
+                if (run.framework_id, run.task.group_executor) == (lost.framework_id, lost.executor_id):
+                    # A group that is still whole may have been launched after the report.
+                    members = self._members.get((run.framework_id, run.task.task_id), ())
+                    if not run.stream.terminal and not all(workload.run(run.framework_id, one) for one in members):
+                        self.fail(f"executor {lost.executor_id} has ended although {run.task.task_id} runs")
 
 
 class NoTaskLost(ClusterInvariant):

@@ -2,18 +2,16 @@
 
 Read in this order; no module imports one listed below it:
 
-    executors.py, agents.py, masters.py, frameworks.py    one process each, and what a test may do to it
+    agents.py, masters.py, frameworks.py                  one process each, and what a test may do to it
       |
     clients.py                                            operator, users of the registry, hostile clients
       |
-    workload.py, interface.py                             steps of work as data; the cluster API that they use
-      |
-    play.py                                               does each step when it is due
+    workload.py, play.py                                  steps of work as data; does each step when it is due
       |
     cluster.py                                            SimCluster: all of them together
 
-`fault_builder.py` is `SimCluster.faults`: the API with which tests add faults. `sample_framework.py` is a framework
-that uses the whole API.
+`fault_builder.py` is `SimCluster.faults`: the API with which tests add faults. `sample_frameworks.py` has the
+frameworks that workloads start. `rival.py` is a hostile team that tests add to a cluster.
 
 May import: `simulation/world`, `simulation/linearizability.py`, and what these may.
 """

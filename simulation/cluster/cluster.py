@@ -34,17 +34,15 @@ from ...protocol.errors import ConfigError
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
 from ...protocol.resources.bundle import Attributes, Resources
 from ...raft.node_settings import NodeSettings
-from ..world.disk import Disk
 from ..world.host import Host
+from ..world.machine import Disk
 from ..world.world import NotReached, World
-from .agents import Runs, SimAgent
-from .clients import Clients
-from .executors import SimExecutors
+from .agents import Runs, SimAgent, SimExecutors
+from .clients import Clients, History
 from .fault_builder import Faults
 from .frameworks import SimFramework
 from .masters import SimMaster
 from .play import Play
-from .registry_clients import History
 from .user_actors import SimActors, SimProgram
 from .workload import AnyStep
 

@@ -3,7 +3,7 @@ including duplicated and reordered ones. It learns ids from queries, and even be
 perfect guessing.
 
 Every request carries a marker, so that any effect on other users can be detected, however it arose
-(checks/intruder.py).
+(checks/access.py).
 """
 
 from __future__ import annotations
@@ -57,8 +57,7 @@ from ...protocol.messages.values import Command, FrameworkInfo, Launch, Task
 from ...protocol.ports import Outlet
 from ...protocol.resources.bundle import Resources
 from ..world.world import World
-from .masters import SimMaster
-from .registry_clients import registry_of
+from .masters import SimMaster, registry_of
 
 INTRUDER = Principal("intruder")
 MARK = "intruded"

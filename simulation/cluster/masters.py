@@ -1,25 +1,124 @@
-"""Simulated machines with a master: its process, its replica of the registry, and that replica's disk."""
+"""Simulated machines with a master: its process, its replica of the registry, its history's database, and the
+processes of its jobs' schedulers."""
 
 from __future__ import annotations
 
+import errno
+import sqlite3
+import weakref
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
 from ...actors.master import Master
 from ...features.history.shell.port import HistoryPort, Retention
+from ...features.jobs.hosting.runner import SchedulerRunner
+from ...features.jobs.shell.cron_schedule import CronSchedule
+from ...features.user_actors.supervisor import supervisor_of
 from ...isolation.disk.fullness import Space
-from ...protocol.ids import Address, local
+from ...protocol.ids import Address, Principal, address, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet
 from ...raft.files import MemoryFiles
 from ...raft.log import read_identity
 from ...raft.node import RegistryPort
 from ...raft.node_settings import NodeSettings
 from ...raft.open_directory import Start
 from ...raft.replica import Replica
-from ..world.disk_space import FakeDisk
-from ..world.history import SimDatabase
+from ..world.agent_ports import FakeDisk
+from ..world.host import Host
 from ..world.world import World
 from .agents import DISK_BYTES, look_at_disk
-from .scheduler_processes import SimSchedulerProcesses
+
+T = TypeVar("T")
+WORK_US = 2_000
+"""The time before each use of the database, and again before its result. A crash may fall into either."""
+
+
+def registry_of(master: Address) -> Address:
+    """The replica of the registry beside a master."""
+    return Address(master.removesuffix("/master") + "/registry")
+
+
+class SimDatabase:
+    """Implements runtime.history.port.Database. Create another one to wipe the disk."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self.connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+        weakref.finalize(self, self.connection.close)
+
+    def used_by(self, outlet: Outlet) -> SimDatabase:
+        """Serve the port of a new process."""
+        self._outlet = outlet
+        return self
+
+    def connect(self, reading: bool) -> sqlite3.Connection:
+        return self.connection
+
+    def check_room(self) -> None:
+        if self._host.disk_full:
+            raise OSError(errno.ENOSPC, "the disk is nearly full")
+
+    def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
+        outlet = self._outlet
+
+        def do() -> None:
+            result = work()
+            outlet.call_later(WORK_US, lambda: then(result))
+
+        outlet.call_later(WORK_US, do)
+
+    def close(self) -> None:
+        """Keep the data."""
+
+
+class SimSchedulerProcesses:
+    """The scheduler processes of the master on `master`. They share its clock, and end with its process."""
+
+    def __init__(self, world: World, master: Host) -> None:
+        self.running: dict[str, Host] = {}
+        """Token -> the host of the process."""
+        self.kills = True
+        """False: stopped processes keep running, to test that they are fenced."""
+        self._world = world
+        self._master = master
+        self._started = 0
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if principal == LOCAL and isinstance(message, StartSchedulers):
+            self._spawn(sender, message)
+        elif principal == LOCAL and isinstance(message, StopSchedulers):
+            self._kill(message.token)
+
+    def on_flush(self) -> None:
+        """Do nothing: messages are handled as they arrive."""
+
+    def close(self) -> None:
+        for token in list(self.running):
+            self._kill(token)
+
+    def _spawn(self, sender: Address, message: StartSchedulers) -> None:
+        def exited(kind: str) -> None:
+            if self.running.pop(message.token, None) is not None:
+                self._outlet.send(sender, SchedulersExited(message.token, f"ended: {kind}"))
+
+        self._started += 1
+        name, master = f"schedulers{self._started}-of-{self._master.name}", address(self._outlet.node, "master")
+        host = self.running[message.token] = self._world.add_host(name, principal=message.principal)
+        host.retired, host.restartable, host.when_down, host.skew_us = True, False, exited, self._master.skew_us
+        host.spawn(
+            "runner", lambda: SchedulerRunner(master, message.token, CronSchedule, {"actors": supervisor_of})
+        ).start()
+
+    def _kill(self, token: str) -> None:
+        host = self.running.pop(token, None)
+        if host is not None and self.kills:
+            host.crash()
 
 
 class SimMaster:

@@ -3,28 +3,37 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Protocol
 
 import msgspec
 
+from ...actors.executor import Executor
+from ...actors.framework import Framework
+from ...actors.master import Master
 from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.hosting.runner import make_scheduler
+from ...features.jobs.hosting.submission import Submission
 from ...features.jobs.service.scheduler import Service
+from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.jobs.specs.jobs import service_spec
 from ...protocol.errors import ConfigError
-from ...protocol.ids import OperationId, Role, node_of
+from ...protocol.ids import FrameworkId, OperationId, Role, node_of
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, SetRoleWeight
+from ...protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from ...protocol.messages.quotas import UpdateQuotas
 from ...protocol.messages.raft import TransferLeadership
+from ...protocol.messages.scheduler import Teardown
+from ..world.agent_ports import passes_by_default
 from ..world.schedule import START_US
-from .command_user import CommandUser
+from ..world.world import World
+from .agents import SimAgent
+from .clients import Clients, RegistryUser
 from .frameworks import SimFramework
-from .interface import Cluster
 from .intruder import Intruder
-from .operations import Operations
-from .registry_clients import RegistryUser
-from .reserver import Reserver
-from .sample_framework import SampleFramework, Worker
+from .masters import SimMaster
+from .sample_frameworks import CommandUser, Reserver, SampleFramework, Worker
 from .workload import (
     AddAgent,
     AnyStep,
@@ -45,6 +54,94 @@ from .workload import (
     UseRegistry,
     Weigh,
 )
+
+
+class Cluster(Protocol):
+    """Implemented and documented by SimCluster."""
+
+    world: World
+    masters: list[SimMaster]
+    agents: list[SimAgent]
+    frameworks: list[SimFramework]
+    clients: Clients
+    agent_settings: Mapping[str, Any]
+
+    def add_agent(self, resources: str = ..., *, settings: Mapping[str, Any] | None = ...) -> SimAgent: ...
+
+    def add_framework(
+        self, framework: Callable[[], Framework], *, name: str = ..., principal: str = ...
+    ) -> SimFramework: ...
+
+    def leading(self) -> Master | None: ...
+
+    def add_executor(self, executor_id: str, make: Callable[[], Executor]) -> None: ...
+
+
+class Operations:
+    """Starts these steps for `Play`, and ends them."""
+
+    def __init__(self, sim: Cluster) -> None:
+        self._sim = sim
+        self._clients = sim.clients
+        #: The requests that submit jobs.
+        self._submissions: list[OperationId] = []
+        #: Of those, the jobs that run until they are removed, and have not been asked to.
+        self._endless: list[tuple[OperationId, str]] = []
+
+    def drain(self, step: DrainAgent) -> None:
+        """Cordon or drain the agent, unless it is down, and uncordon it later."""
+        agent_id = self._sim.agents[step.agent % len(self._sim.agents)].agent_id
+        if not agent_id:
+            return
+        drain = Drain(deadline_ms=step.deadline_ms, force=step.force) if step.evicts else None
+        order = self._clients.ask(lambda operation_id: CordonAgent(operation_id, agent_id, "", drain))
+        end_us = self._sim.world.now_us + step.lasts_us
+
+        def uncordon(operation_id: OperationId) -> Message | None:
+            is_due = self._sim.world.now_us >= end_us and self._clients.answer(order) is not None
+            return UncordonAgent(operation_id, agent_id) if is_due else None
+
+        self._clients.ask(uncordon)
+
+    def fail_probes(self, step: FailProbes) -> None:
+        """Let the probes of one agent fail or hang for a time."""
+        world = self._sim.world
+        end_us, result = world.now_us + step.lasts_us, None if step.hangs else False
+        agent = self._sim.agents[step.agent % len(self._sim.agents)]
+        agent.probes = lambda order: result if world.now_us < end_us else passes_by_default(order)
+
+    def run_job(self, step: RunJob) -> None:
+        """Submit the job as an operator."""
+        job = Submission(step.kind, step.spec(f"job{len(self._submissions)}"))
+        scheduler = make_scheduler(CronSchedule, job)
+        self._submissions.append(self._clients.ask(lambda operation_id: job.message(operation_id, scheduler)))
+        if step.kind != "batch":
+            self._endless.append((self._submissions[-1], step.kind))
+        if self._sim.world.plan.calm:
+            self.wind_up()
+
+    def wind_up(self) -> None:
+        """Remove the services and cron jobs."""
+        while self._endless:
+            self._remove(*self._endless.pop())
+
+    def _remove(self, submission: OperationId, kind: str) -> None:
+        def removal(operation_id: OperationId) -> Message | None:
+            answer = self._clients.answer(submission)
+            if answer is None or not answer.ok:
+                return None
+            job = FrameworkId(answer.data.decode())
+            if kind == "cron":
+                return Teardown(job, operation_id, "removed")
+            return Instruct(operation_id, job, json.dumps({"do": "remove"}).encode())
+
+        self._clients.ask(removal)
+
+    def unfinished(self) -> Iterator[str]:
+        """Yield the jobs that are not submitted or have not ended, including the runs of cron jobs."""
+        yield from (f"the job of {one}" for one in self._submissions if self._clients.answer(one) is None)
+        if self._submissions and (leader := self._sim.leading()) is not None:
+            yield from (one.info.name for one in leader.cluster.frameworks.values() if one.job is not None)
 
 
 class Play:

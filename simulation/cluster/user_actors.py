@@ -30,7 +30,7 @@ from ...protocol.senders import Sender
 from ..world.guards import unguarded
 from ..world.host import Host
 from ..world.world import NotReached, World
-from .executors import SimExecutors
+from .agents import SimExecutors
 
 LANE = "lane"
 ACCEPTS: Mapping[type[Message], Sender] = {LaneFrame: Sender.ANYBODY}

@@ -1,6 +1,6 @@
 """Workloads of a simulated cluster: timed steps as plain data, so that a failing run can be shrunk and saved.
 
-The frameworks are the built-in ones (`Batch`, `Service`), and one that uses the whole API (sample_framework.py).
+The frameworks are the built-in ones (`Batch`, `Service`), and one that uses the whole API (sample_frameworks.py).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ...features.jobs.specs.jobs import BatchSpec, TaskSpec
 from ...protocol.ids import Role
 from ...protocol.messages.jobs import JobKind
 from ...protocol.messages.quotas import Quota
-from .registry_clients import PACE_US, PATIENCE_US
+from .clients import PACE_US, PATIENCE_US
 
 
 class Step(msgspec.Struct, frozen=True, tag_field="do", tag=lambda name: name.lower(), forbid_unknown_fields=True):

@@ -15,7 +15,7 @@ from ...protocol.errors import StorageError
 from ..build import cluster
 from ..cluster.cluster import SimCluster
 from ..recording import Recording
-from ..runs import diagram
+from ..runs import failure_report as diagram
 from ..runs.failure_report import Told, concerning, tell
 from ..runs.replay import DIRECTORY, Replay
 from ..runs.shrink import minimize

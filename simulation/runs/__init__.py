@@ -1,8 +1,8 @@
 """Simulation runs as data: a trial specifies the cluster, the workload, the faults and the seed.
 
-    seed -> trial.py draws a trial, with situations of scenarios.py -> plays it -> checks the outcome
+    seed -> trial.py draws a trial, with its scenarios -> plays it -> checks the outcome
                                                                                         | it failed
-    replay.py writes a file <- failure_report.py, diagram.py show it <- shrink.py leaves out what is not needed
+    replay.py writes a file <- failure_report.py shows it <- shrink.py leaves out what is not needed
 
 `fuzzer.py` does this for many seeds, in several processes. `strategies.py` uses hypothesis to draw faults and work
 instead. Read `trial.py` first.

@@ -14,7 +14,7 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
-import msgspec
+from msgspec.structs import replace
 
 from ...protocol.ids import Address, node_of
 from ..cluster.workload import AnyStep, Submit
@@ -127,7 +127,7 @@ class Shrinker:
         return True
 
     def _with_faults(self, faults: Sequence[AnyFault]) -> bool:
-        return self.still_breaks(msgspec.structs.replace(self.best, faults=tuple(faults)))
+        return self.still_breaks(replace(self.best, faults=tuple(faults)))
 
     def _groups(self) -> None:
         """Try removing all faults, then all of one host, kind or link. Most are unrelated to the failure."""
@@ -147,7 +147,7 @@ class Shrinker:
         if len(self.best.faults) <= FEW:
             return
         self.runs += 1
-        calm = self._run(msgspec.structs.replace(self.best, faults=()))
+        calm = self._run(replace(self.best, faults=()))
         sent = _sent(calm)
         rng = random.Random(f"direct {self.best.seed} {self.runs}")
         for kind in rng.sample(sorted(sent), min(len(sent), DIRECTED)):
@@ -176,9 +176,7 @@ class Shrinker:
                 drawn = tuple(likened(rng, fault, bad_us) for fault in alike)
                 seed = rng.choice((self.best.seed, rng.randrange(1_000)))
                 struck = {key_of(fault) if isinstance(fault, COUNTED) else fault for fault in drawn}
-                if len(struck) == size and self.still_breaks(
-                    msgspec.structs.replace(self.best, seed=seed, faults=drawn)
-                ):
+                if len(struck) == size and self.still_breaks(replace(self.best, seed=seed, faults=drawn)):
                     return
 
     def _shape(self) -> None:
@@ -188,19 +186,19 @@ class Shrinker:
         for name in ("fifo", "sync_us", "compact_entries", "cpus", "event_write_delay_ms", "history"):
             value = getattr(plain, name)
             if getattr(self.best.shape, name) != value:
-                shape = msgspec.structs.replace(self.best.shape, **{name: value})
-                self.still_breaks(msgspec.structs.replace(self.best, shape=shape))
+                shape = replace(self.best.shape, **{name: value})
+                self.still_breaks(replace(self.best, shape=shape))
 
     def _work(self) -> None:
         def attempt(work: Sequence[AnyStep]) -> bool:
-            return self.still_breaks(msgspec.structs.replace(self.best, work=tuple(work)))
+            return self.still_breaks(replace(self.best, work=tuple(work)))
 
         minimize(self.best.work, attempt)
         for place, step in enumerate(self.best.work):
             if isinstance(step, Submit):
                 for tasks in (1, 2, step.tasks // 2):
                     if 0 < tasks < step.tasks:
-                        smaller = msgspec.structs.replace(step, tasks=tasks, staged=False)
+                        smaller = replace(step, tasks=tasks, staged=False)
                         if attempt((*self.best.work[:place], smaller, *self.best.work[place + 1 :])):
                             break
 
@@ -209,7 +207,7 @@ class Shrinker:
         for place, fault in enumerate(self.best.faults):
             for simpler in _simpler(fault):
                 faults = (*self.best.faults[:place], simpler, *self.best.faults[place + 1 :])
-                if self.still_breaks(msgspec.structs.replace(self.best, faults=faults)):
+                if self.still_breaks(replace(self.best, faults=faults)):
                     break
 
 
@@ -228,10 +226,10 @@ def _sent(run: TrialRun) -> dict[tuple[str, str, str], list[int]]:
 
 def _simpler(fault: AnyFault) -> list[AnyFault]:
     if isinstance(fault, Duplicate) and fault.late_us != (0, 0):
-        return [msgspec.structs.replace(fault, late_us=(0, 0))]
+        return [replace(fault, late_us=(0, 0))]
     if isinstance(fault, Delay | Reorder | SlowSync):
         rounded = [by_us for by_us in (10_000, 100_000, 1_000_000) if by_us < fault.by_us]
-        return [msgspec.structs.replace(fault, by_us=by_us) for by_us in rounded]
+        return [replace(fault, by_us=by_us) for by_us in rounded]
     return []
 
 
@@ -260,7 +258,7 @@ def moved(rng: random.Random, fault: AnyFault, bad_us: int) -> AnyFault:
     for name in ("lasts_us", "restart_after_us", "by_us"):
         if (value := getattr(fault, name, None)) is not None:
             changes[name] = max(1, min(bad_us, round(value * rng.choice(STRETCHES))))
-    return msgspec.structs.replace(fault, **changes)
+    return replace(fault, **changes)
 
 
 def minimize(items: Sequence[T], attempt: Callable[[Sequence[T]], bool]) -> list[T]:

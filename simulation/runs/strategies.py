@@ -17,16 +17,7 @@ from .. import recording
 from ..build import cluster
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
-from ..cluster.workload import (
-    AddAgent,
-    AnyStep,
-    DoChores,
-    KillTask,
-    Serve,
-    Submit,
-    Transfer,
-    Weigh,
-)
+from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, Serve, Submit, Transfer, Weigh
 from ..world.faults import (
     COUNTED,
     LAUNCH_FATES,

@@ -7,9 +7,11 @@ bounded virtual time (as in TigerBeetle's VOPR: safety, then liveness).
 from __future__ import annotations
 
 import random
-from typing import Any
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
 from ...protocol.errors import InvalidInput
@@ -25,6 +27,7 @@ from ..cluster.workload import (
     RunJob,
     Serve,
     Submit,
+    Transfer,
     draw,
     draw_operations,
     draw_teams,
@@ -52,8 +55,13 @@ from ..world.kernel import ActorFailed, WorldSettings
 from ..world.network import NetworkSettings
 from ..world.plan import Chances, Plan, SeededPlan
 from ..world.world import InvariantViolation, NotReached
-from .scenarios import SITUATIONS, Scene
 
+STORM = 14
+"""Number of leader changes, and of stalls, in `storm`."""
+ROUND_US = 6 * SECOND_US
+"""Duration of one cycle in `seesaw`, in which a master loses and regains leadership."""
+Situation = tuple[list[AnyStep], list[Timed]]
+"""Steps of the work, and faults, that are added to those of a trial."""
 INTRUDED = 0.15
 """Probability that a random run has a hostile client."""
 WITH_SHORT_TASKS = 0.1
@@ -71,6 +79,79 @@ WITH_TEAMS = 0.2
 CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
+KINDS = (
+    *("crash", "power", "stop", "pause", "hang"),
+    *("cut", "one-way", "isolate", "deaf", "stall", "break", "full", "clock"),
+)
+
+
+# Scenarios: combinations of faults and workload steps that independent random draws rarely produce.
+#
+# Real faults are correlated: a bad link causes a leader change, and the old leader returns while messages from its
+# first term are still in flight. With independent draws, only one run in ten thousand shows the combination. A random
+# trial includes each scenario here with a given probability.
+
+
+class Scene(NamedTuple):
+    """The cluster for which a scenario is generated."""
+
+    masters: list[str]
+    agents: list[str]
+    frameworks: dict[str, int]
+    """Framework name -> start time."""
+    bad_us: int
+
+
+def storm(rng: random.Random, scene: Scene) -> Situation:
+    """Change leaders repeatedly while their links stall, so that messages to one leader arrive in later terms."""
+    steps: list[AnyStep] = []
+    faults: list[Timed] = []
+    for _ in range(STORM):
+        at_us, master = rng.randrange(scene.bad_us), rng.choice(scene.masters)
+        if rng.random() < 0.5:
+            steps.append(Transfer(at_us))
+        else:
+            faults.append(Crash(master, at_us, round(rng.choice((0.3, 1.0)) * SECOND_US)))
+        at_us, lasts_us = rng.randrange(scene.bad_us), round(rng.choice((2.0, 5.0)) * SECOND_US)
+        faults.append(Stall(rng.choice(scene.agents), rng.choice(scene.masters), at_us, lasts_us))
+    return steps, faults
+
+
+def seesaw(rng: random.Random, scene: Scene) -> Situation:
+    """Alternate leadership between two masters while new work arrives. One link of one master stalls for longer than a
+    term, so that messages from and to that master arrive in a different term."""
+    steps: list[AnyStep] = []
+    faults: list[Timed] = []
+    one, other = rng.sample(range(len(scene.masters)), 2)
+    for begin_us in range(SECOND_US, scene.bad_us - ROUND_US + 1, ROUND_US):
+        times = sorted(rng.randrange(ROUND_US) for _ in range(3))
+        steps += [
+            Transfer(begin_us + at_us, to)
+            for at_us, to in zip(times, rng.choice(((one, other, one), (other, one, other))), strict=True)
+        ]
+        steps.append(Submit(begin_us + rng.randrange(ROUND_US), rng.randrange(4, 25), rng.choice((100, 1_000))))
+        line = [scene.masters[one], rng.choice(scene.agents)]
+        rng.shuffle(line)
+        lasts_us = rng.randrange(SECOND_US, ROUND_US)
+        faults.append(Stall(line[0], line[1], begin_us + rng.randrange(ROUND_US), lasts_us))
+    return steps, faults
+
+
+def absence(rng: random.Random, scene: Scene) -> Situation:
+    """Disconnect a framework for a few seconds during a leader change, with large clock skew between masters."""
+    name, begin_us = rng.choice(list(scene.frameworks.items()))
+    at_us = begin_us + rng.randrange(SECOND_US // 2, scene.bad_us // 2)
+    away = Crash(name, at_us, rng.randrange(2, 6) * SECOND_US)
+    clocks: list[Timed] = [
+        Clock(master, 0, rng.choice((-1, 1)) * rng.randrange(1_000, 5_000) * SECOND_US, 0)
+        for master in scene.masters
+        if rng.random() < 0.5
+    ]
+    return [Transfer(at_us + rng.randrange(SECOND_US // 2, away.restart_after_us or 1))], [away, *clocks]
+
+
+SITUATIONS: dict[Callable[[random.Random, Scene], Situation], float] = {storm: 0.1, seesaw: 0.2, absence: 0.15}
+"""Probability of each scenario in a run with several masters."""
 
 
 class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -188,7 +269,7 @@ class TrialRun:
 
     def recorded(self) -> Trial:
         """Return the trial with the faults that occurred, including randomly drawn ones."""
-        return msgspec.structs.replace(self.trial, faults=met(self.plan))
+        return replace(self.trial, faults=met(self.plan))
 
 
 class WrongOutcome(AssertionError):
@@ -251,7 +332,11 @@ def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
     trial = _with_operations(_with_updates(_with_intruder(_with_volumes(_with_teams(_with_commands(trial))))))
     trial = _with_short_tasks(trial, timed)
     plan = SeededPlan(seed, _draw_chances(rng), timed)
-    return msgspec.structs.replace(trial, faults=tuple(timed)), plan
+    return replace(trial, faults=tuple(timed)), plan
+
+
+def _with_steps(trial: Trial, *steps: AnyStep) -> Trial:
+    return replace(trial, work=tuple(sorted((*trial.work, *steps), key=lambda step: step.at_us)))
 
 
 def _with_volumes(trial: Trial) -> Trial:
@@ -259,8 +344,7 @@ def _with_volumes(trial: Trial) -> Trial:
     rng = random.Random(f"volumes {trial.seed}")
     if rng.random() >= WITH_VOLUMES:
         return trial
-    work = tuple(sorted((*trial.work, *draw_volumes(rng)), key=lambda step: step.at_us))
-    return msgspec.structs.replace(trial, work=work, shape=msgspec.structs.replace(trial.shape, disk_mb=1_024))
+    return _with_steps(replace(trial, shape=replace(trial.shape, disk_mb=1_024)), *draw_volumes(rng))
 
 
 def _with_commands(trial: Trial) -> Trial:
@@ -268,8 +352,7 @@ def _with_commands(trial: Trial) -> Trial:
     rng = random.Random(f"commands {trial.seed}")
     if rng.random() >= WITH_COMMANDS:
         return trial
-    step = RunCommands(3 * SECOND_US, rng.randrange(5, 25))
-    return msgspec.structs.replace(trial, work=tuple(sorted((*trial.work, step), key=lambda one: one.at_us)))
+    return _with_steps(trial, RunCommands(3 * SECOND_US, rng.randrange(5, 25)))
 
 
 def _with_rot(rng: random.Random, trial: Trial, timed: list[Timed]) -> list[Timed]:
@@ -295,12 +378,6 @@ def _draw_chances(rng: random.Random) -> Chances:
         launch=rng.choice((0, 0, 0.05)),
         site_active=rng.choice((0, 0.25)),
     )
-
-
-KINDS = (
-    *("crash", "power", "stop", "pause", "hang"),
-    *("cut", "one-way", "isolate", "deaf", "stall", "break", "full", "clock"),
-)
 
 
 def _draw_timed(rng: random.Random, trial: Trial) -> list[Timed]:
@@ -343,7 +420,7 @@ def _with_situations(rng: random.Random, trial: Trial, timed: list[Timed]) -> tu
             work += steps
             faults += more
     work.sort(key=lambda step: step.at_us)
-    return msgspec.structs.replace(trial, work=tuple(work)), sorted(faults, key=lambda fault: fault.at_us)
+    return replace(trial, work=tuple(work)), sorted(faults, key=lambda fault: fault.at_us)
 
 
 def _with_short_tasks(trial: Trial, timed: list[Timed]) -> Trial:
@@ -352,8 +429,7 @@ def _with_short_tasks(trial: Trial, timed: list[Timed]) -> Trial:
     if rng.random() >= WITH_SHORT_TASKS:
         return trial
     fault_us = rng.choice(timed).at_us if timed else rng.randrange(trial.bad_us)
-    step = RunJob(max(0, fault_us - rng.randrange(SECOND_US)), instances=150, milliseconds=20)
-    return msgspec.structs.replace(trial, work=tuple(sorted((*trial.work, step), key=lambda one: one.at_us)))
+    return _with_steps(trial, RunJob(max(0, fault_us - rng.randrange(SECOND_US)), instances=150, milliseconds=20))
 
 
 def _with_intruder(trial: Trial) -> Trial:
@@ -361,8 +437,7 @@ def _with_intruder(trial: Trial) -> Trial:
     rng = random.Random(f"intruder {trial.seed}")
     if rng.random() >= INTRUDED:
         return trial
-    step = Intrude(rng.randrange(3 * SECOND_US), rng.choice((50_000, 200_000, 400_000)))
-    return msgspec.structs.replace(trial, work=tuple(sorted((*trial.work, step), key=lambda one: one.at_us)))
+    return _with_steps(trial, Intrude(rng.randrange(3 * SECOND_US), rng.choice((50_000, 200_000, 400_000))))
 
 
 def _with_teams(trial: Trial) -> Trial:
@@ -373,10 +448,8 @@ def _with_teams(trial: Trial) -> Trial:
     steps = draw_teams(rng, trial.bad_us)
     if rng.random() < 0.5:
         steps.append(Submit(rng.randrange(trial.bad_us), rng.randrange(1, 9), 8_000, 500, team="ops", revocable=True))
-        trial = msgspec.structs.replace(
-            trial, shape=msgspec.structs.replace(trial.shape, oversubscription_permille=900)
-        )
-    return msgspec.structs.replace(trial, work=tuple(sorted((*trial.work, *steps), key=lambda one: one.at_us)))
+        trial = replace(trial, shape=replace(trial.shape, oversubscription_permille=900))
+    return _with_steps(trial, *steps)
 
 
 def _with_updates(trial: Trial) -> Trial:
@@ -385,7 +458,7 @@ def _with_updates(trial: Trial) -> Trial:
     if not any(isinstance(step, Serve) for step in trial.work):
         return trial
     steps = [Redefine(rng.randrange(trial.bad_us), fails=rng.random() < 0.5) for _ in range(rng.randrange(4))]
-    return msgspec.structs.replace(trial, work=tuple(sorted((*trial.work, *steps), key=lambda one: one.at_us)))
+    return _with_steps(trial, *steps)
 
 
 def _with_operations(trial: Trial) -> Trial:
@@ -394,8 +467,8 @@ def _with_operations(trial: Trial) -> Trial:
     if rng.random() >= OPERATED:
         return trial
     work = draw_operations(rng, trial.work, trial.shape.agents, trial.bad_us)
-    shape = msgspec.structs.replace(trial.shape, event_write_delay_ms=1_000)
-    return msgspec.structs.replace(trial, work=work, shape=shape)
+    shape = replace(trial.shape, event_write_delay_ms=1_000)
+    return replace(trial, work=work, shape=shape)
 
 
 def _timed(rng: random.Random, kind: str, hosts: list[str], trial: Trial) -> Timed:

@@ -8,15 +8,13 @@ It runs any actors, not only those of a cluster. Read in this order; no module i
       |
     kernel.py                          these together: all that a host knows of the world
       |
-    machine.py, process.py, files.py   clock and disk; one process with its actors; the files that it writes
+    machine.py, process.py             clock and disk; one process with its actors
       |
     host.py                            a machine whose process can exit and restart
       |
-    injection.py                       injects faults into hosts and undoes them
-      |
-    world.py                           the loop: takes the next event, shows it to the invariants
+    world.py                           injects faults; the loop: takes the next event, shows it to the invariants
 
-`containers.py`, `launcher.py` and `disk_space.py` are ports of an agent, simulated. `guards.py` forbids the real clock
+`containers.py` and `agent_ports.py` are ports of an agent, simulated. `guards.py` forbids the real clock
 and real randomness during a run.
 
 May import: `protocol`, `actors`, `transport`, `runtime`, `isolation`, `raft`. Nothing else of `simulation`.

@@ -12,11 +12,13 @@ from typing import Any, Protocol
 
 import msgspec
 
+from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
 from ...isolation.pipeline.answers import NOT_KNOWN, recovered_of
 from ...isolation.pipeline.exit_reports import ExitReporter
-from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
+    CollectGarbage,
     ContainerExited,
     ContainerFailed,
     ContainersRecovered,
@@ -24,26 +26,31 @@ from ...protocol.messages.containers import (
     ContainerUsage,
     FileData,
     ForgetContainer,
+    GarbageCollected,
     KillContainer,
     LaunchContainer,
     MeasureContainers,
+    ReadFile,
     RecoverContainers,
+    ReportCondition,
     UpdateContainer,
     Usage,
     WriteFile,
 )
+from ...protocol.messages.listings import DirectoryEntry, FileList, ListFiles
+from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ...protocol.validation.network import published_error
 
 SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""
-
 INPUT_ROOM_BYTES = 64 << 10  # maximum input that a command accepts from one WriteFile
 _FOREVER_US = 1 << 62
 _SIGKILL, _SIGSEGV, _SIGTERM = 9, 11, 15
 LONGEST_HALF_LIFE_US = 60_000_000
 """A container that dies half-way does so within half of this time, whatever its planned duration."""
 _UNKNOWN = "the launcher that watched it died; exit status cannot be known"
+MAX_READ_BYTES = 256 << 10
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
@@ -449,3 +456,121 @@ class FakeContainerizer:
         MeasureContainers: _on_measure,
         WriteFile: _on_write,
     }
+
+
+class StoppableContainerizer(FakeContainerizer):
+    """Queues requests while the launcher is stopped. A launch that waits too long is rejected."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._stopped = False
+        self._probes = 0
+        #: queued requests in order, each with the container that it would launch
+        self._waiting: list[tuple[ContainerId | None, Callable[[], None]]] = []
+
+    def stop(self) -> None:
+        """SIGSTOP."""
+        if not self._stopped:
+            self._stopped, self._probes = True, 0
+            self._outlet.call_later(PROBE_US, self._probe)
+
+    def resume(self) -> None:
+        """SIGCONT: handle all queued requests."""
+        if self._stopped:
+            self._stopped = False
+            self._outlet.send(local("agent"), ReportCondition("launcher"))
+            waiting, self._waiting = self._waiting, []
+            for _, call in waiting:
+                call()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        def receive() -> None:
+            FakeContainerizer.on_message(self, sender, cause, principal, message)
+
+        if self._stopped:
+            self._waiting.append((message.container_id if isinstance(message, LaunchContainer) else None, receive))
+        else:
+            receive()
+
+    def _later(self, delay_us: int, call: Callable[[], None]) -> None:
+        super()._later(delay_us, lambda: self._waiting.append((None, call)) if self._stopped else call())
+
+    def _probe(self) -> None:
+        if not self._stopped:
+            return
+        self._probes += 1
+        if self._probes >= SILENT_PROBES:
+            self._outlet.send(local("agent"), ReportCondition("launcher", "it does not answer", blocks_launches=True))
+        if self._probes >= LATE_PROBES:
+            for container_id in [container_id for container_id, _ in self._waiting if container_id is not None]:
+                self._ends.tell_failed(container_id, "host", "the launcher does not answer; nothing was started")
+            self._waiting = [(container_id, call) for container_id, call in self._waiting if container_id is None]
+        self._outlet.call_later(PROBE_US, self._probe)
+
+
+class FakeSandbox:
+    """The `sandbox` port over the files that `Survivors` holds."""
+
+    def __init__(self, survivors: Survivors) -> None:
+        self._survivors = survivors
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, ReadFile) and principal == LOCAL:
+            self._outlet.send(sender, self._read(message))
+        elif isinstance(message, ListFiles) and principal == LOCAL:
+            self._outlet.send(sender, self._list(message))
+        elif isinstance(message, CollectGarbage) and principal == LOCAL:
+            self._outlet.send(sender, self._collect(message))
+        else:
+            self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
+
+    def on_flush(self) -> None:
+        """Do nothing: no messages are buffered."""
+
+    def close(self) -> None:
+        """Do nothing: there are no resources to release."""
+
+    def _read(self, message: ReadFile) -> FileData:
+        files = self._survivors.files.get((message.framework_id, message.container_id), {})
+        content = files.get(message.path)
+        if content is None:
+            error = f"path: cannot read {message.path!r}: No such file or directory"
+            return FileData(message.operation_id, message.offset_bytes, 0, error=error)
+        begin = message.offset_bytes
+        if begin < 0:
+            begin = max(0, len(content) + begin)
+        if message.path == "stdout":
+            begin = max(begin, self._survivors.kept_from.get((message.framework_id, message.container_id), 0))
+        piece = content[begin : begin + min(max(0, message.length_bytes), MAX_READ_BYTES)]
+        return FileData(message.operation_id, begin, len(content), piece, boot_id=self._survivors.boot_id)
+
+    def _list(self, message: ListFiles) -> FileList:
+        """A simulated sandbox has no subdirectories, and fits in one page."""
+        files = self._survivors.files.get((message.framework_id, message.container_id), {})
+        if message.path and message.path not in files:
+            return FileList(
+                message.operation_id, error=f"path: cannot list {message.path!r}: No such file or directory"
+            )
+        names = [message.path] if message.path else sorted(files)
+        entries = tuple(DirectoryEntry(name, 0o100644, 1, len(files[name]), 0, "root", "root") for name in names)
+        return FileList(message.operation_id, entries, is_directory=not message.path)
+
+    def _collect(self, message: CollectGarbage) -> GarbageCollected:
+        removed = []
+        for container_id in self._expired(message):
+            removed.append(container_id)
+            del self._survivors.ended_us[container_id]
+            self._survivors.written_bytes.pop(container_id, None)
+            self._survivors.written_files.pop(container_id, None)
+            for key in [key for key in self._survivors.files if key[1] == container_id]:
+                del self._survivors.files[key]
+                self._survivors.kept_from.pop(key, None)
+        return GarbageCollected(tuple(removed), self._survivors.free_permille, 0, len(self._survivors.ended_us))
+
+    def _expired(self, message: CollectGarbage) -> list[ContainerId]:
+        age_us = message.max_age_ms * 1_000 * max(0, self._survivors.free_permille - 100) // 900
+        oldest_us = self._outlet.now_us() - age_us
+        return [name for name, at in self._survivors.ended_us.items() if at < oldest_us and name not in message.keep]

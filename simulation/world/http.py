@@ -11,13 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...protocol.ids import Address, Principal, local
-from ...protocol.messages.agent_api import (
-    AbortResponse,
-    AwaitDrain,
-    HttpDrained,
-    InspectPath,
-    PathContents,
-)
+from ...protocol.messages.agent_api import AbortResponse, AwaitDrain, HttpDrained, InspectPath, PathContents
 from ...protocol.messages.base import Message
 from ...protocol.messages.gateway import HostLoad, MeasureHost
 from ...protocol.messages.http import ClosePeer, HttpChunks, HttpGone, HttpRequest, HttpResponse, PeerMessage

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.master_parts.membership.agent_conditions import bounded, lasting
+from mesos_actor.actors.conditions import bounded, lasting
 from mesos_actor.apps.cli.views.status_view import problem_lines, summary_lines
 from mesos_actor.apps.terminal.style import PLAIN
 from mesos_actor.protocol.ids import AgentId, Term

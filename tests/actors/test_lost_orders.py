@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.agent import END_POLLS
-from mesos_actor.actors.master_parts.membership.unconfirmed import STAGING_DOUBT_US
+from mesos_actor.actors.master_parts.membership.agent_failures import STAGING_DOUBT_US
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, OperationId, TaskId, Term
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,

@@ -24,8 +24,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer, RecoverCon
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.ports import Port, TimerHandle
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.simulation.world.containers import FakeContainerizer, Run, Survivors, run_of
-from mesos_actor.simulation.world.sandboxes import FakeSandbox
+from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, Run, Survivors, run_of
 
 AGENT = Address("/agent")
 FRAMEWORK = FrameworkId("c1-0001")

@@ -14,7 +14,7 @@ from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.raft import TransferLeadership
 from mesos_actor.protocol.messages.registry import SetWeight
 from mesos_actor.raft.state_machine import decode_proposal
-from mesos_actor.simulation.cluster.registry_clients import INITIAL, PACE_US, PATIENCE_US, ROLES, History, RegistryUser
+from mesos_actor.simulation.cluster.clients import INITIAL, PACE_US, PATIENCE_US, ROLES, History, RegistryUser
 from mesos_actor.testing import Chances, NetworkSettings, NodeSettings, SeededPlan, SimCluster, WorldSettings, cluster
 
 OPERATORS = 4

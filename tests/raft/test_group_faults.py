@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.protocol.ids import Role
-from mesos_actor.simulation.cluster.registry_clients import ROLES, History
+from mesos_actor.simulation.cluster.clients import ROLES, History
 from tests.raft.faults import KINDS, HistoryError, Trial, run_seed, setting
 from tests.repetitions import thorough
 

@@ -34,15 +34,15 @@ from mesos_actor.actors.framework_parts.update_dedup import Deliveries
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.membership import agents as master_agents
-from mesos_actor.actors.master_parts.membership import recall, reregistration
+from mesos_actor.actors.master_parts.membership import agents as reregistration
+from mesos_actor.actors.master_parts.membership import history as recall
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.offers import ALLOCATION_LATE_US, Offers
 from mesos_actor.actors.master_parts.portions import PortionedWork
 from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState, UnreachableTasks
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.master_parts.tables.unreachable_tasks import UnreachableTasks
 from mesos_actor.features.jobs.batch import order as batch_order
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
@@ -83,8 +83,8 @@ def accepted_resources_are_offered_again(patch: pytest.MonkeyPatch) -> None:
 
 def offers_may_stand_unanswered(patch: pytest.MonkeyPatch) -> None:
     """(As it was.) An offer is its framework's until it runs out, whoever else waits."""
-    patch.setattr(Offers, "_take_back_late", lambda self, ctx: None)
-    patch.setattr(Offers, "_watch_first_offers", lambda self, ctx: None)
+    patch.setattr(Offers, "_rescind_wanted", lambda self, ctx: None)
+    patch.setattr(Offers, "_schedule_first_offer_check", lambda self, ctx: None)
 
 
 def a_kill_frees_at_once(patch: pytest.MonkeyPatch) -> None:

@@ -21,10 +21,9 @@ from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.raft.node import RegistryPort
-from mesos_actor.simulation.world.containers import FakeContainerizer, Survivors
+from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, Survivors
 from mesos_actor.simulation.world.faults import Fate, Key
 from mesos_actor.simulation.world.plan import NORMAL, Chances, SeededPlan
-from mesos_actor.simulation.world.sandboxes import FakeSandbox
 from mesos_actor.testing import SECOND_US, ActorFailed, Host, Plan, World
 
 MASTER = Address("tcp://10.0.0.1:5050/master")

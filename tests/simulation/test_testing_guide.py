@@ -9,10 +9,10 @@ import pytest
 
 from mesos_actor.simulation.checks.base import STANDARD
 from mesos_actor.simulation.checks.history import HISTORY
-from mesos_actor.simulation.checks.machines import MACHINES
+from mesos_actor.simulation.checks.hosts import MACHINES
+from mesos_actor.simulation.checks.jobs import SERVICES
 from mesos_actor.simulation.checks.orders import ORDERS
 from mesos_actor.simulation.checks.registry import REGISTRY
-from mesos_actor.simulation.checks.services import SERVICES
 from mesos_actor.simulation.checks.tasks import TASKS
 from mesos_actor.simulation.cluster.fault_builder import Faults
 from mesos_actor.testing import ClusterInvariant

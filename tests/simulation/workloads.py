@@ -22,7 +22,7 @@ from mesos_actor.protocol.messages.clients import (
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.cluster.sample_framework import (
+from mesos_actor.simulation.cluster.sample_frameworks import (
     HALF_CPU,
     ONE_CPU,
     SampleFramework,

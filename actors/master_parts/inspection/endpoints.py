@@ -69,7 +69,7 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
-    found = (_among_teams if cluster.access.enforced else _named)(viewer, cluster, dns_name(service))
+    found = (_qualified if cluster.access.enforced else _named)(viewer, cluster, dns_name(service))
     found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
     return [source for source in owned if source[0].info.name == service] or owned
@@ -96,7 +96,7 @@ def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     return found
 
 
-def _among_teams(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
+def _qualified(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     """Like `_named`. A name that ends in a top-level role is only for that role's frameworks, and for those of
     principals with the right `all`. A name that several teams have is for these, or else for the viewer's team."""
     access = cluster.access

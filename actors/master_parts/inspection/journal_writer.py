@@ -5,9 +5,8 @@ from __future__ import annotations
 from ....protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
 from ...actor import Context
 from ...composition import after_commit, after_refusal, recovers, timer
-from ..proposals import Operation
-from ..registry_client import RegistryClient
-from ..tables.term_tables import TermTables
+from ..registry_client import Operation, RegistryClient
+from ..tables.term_tables import TermPart, TermTables
 
 MAX_BATCH = 200
 """Events in one write. This many of the largest events fit in a log entry."""
@@ -15,11 +14,11 @@ RETRY_DELAYS = 30
 """A refused write is retried after this many delays: the disk is full, or a master runs an older release."""
 
 
-class JournalWriter:
+class JournalWriter(TermPart):
     """Keeps at most one write per topic in flight. No other work waits for these writes."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
-        self.journal = tables.journal
+        super().__init__(tables)
         self.registry = registry
         #: topic -> the position up to which the registry has its events
         self._written: dict[str, tuple[int, int]] = dict.fromkeys(self.journal.topics, (tables.term.number, 0))

@@ -27,6 +27,7 @@ from ....protocol.task_state import TaskState
 from ...access.visibility import Viewer
 from ...allocator.interface import Allocator
 from ...allocator.offer_backoff import OfferBackoff
+from ...conditions import lasting
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.offer_table import OfferTable
@@ -40,14 +41,14 @@ MAX_ROW_BYTES = 1 << 20
 """A longer row is shown without its labels: old ones may have any length."""
 TASKS_PER_CANDIDATE = 16
 """Summing the resources of this many tasks costs as much as one row."""
-
 PROGRESS_FIELDS = ("wanted", "running", "ready", "done", "failed", "skipped")
-
 _NUMBER_OF = attrgetter("number")
-
 Row = dict[str, Any]
 Candidate = tuple[str, Callable[[], Row] | None, int]
 """(position, function that builds the row or None if it does not match, cost in candidates)"""
+MAX_WARNINGS = 10
+MAX_HOSTS = 3
+"""Limit on warnings in `status`, and on hosts listed per warning."""
 
 
 class View(msgspec.Struct, frozen=True):
@@ -194,9 +195,8 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
     }
     if isinstance(agent, AgentEntry):
         row |= {"revocable": amounts(agent.revocable)} if agent.revocable else {}
-        offered = (view.offers.get(offer_id) for offer_id in view.offers.of_agent(agent.agent_id))
         row["used"] = amounts(total(agent.used.values()))
-        row["offered"] = amounts(total(o.offer.resources for o in offered if o is not None))
+        row["offered"] = amounts(total(one.offer.resources for one in view.offers.on_agent(agent.agent_id)))
         row["tasks"] = len(agent.tasks)
         row["failures"] = len(suspect.streak) if (suspect := view.cluster.suspects.get(agent.agent_id)) else 0
         row["unavailability"] = agent.unavailability
@@ -306,7 +306,7 @@ def _access(view: View, match: Mapping[str, str], after: int) -> Iterable[Candid
 def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iterator[Candidate]:
     """Tasks by framework: live, then unreachable, then ended ones; each group by age."""
     of_summary = {key: f"summary.{key}" for key in TaskSummary.__struct_fields__}
-    paths = {key: key for key in TaskEntry.__slots__} | of_summary
+    paths = {key: key for key in TaskEntry.__struct_fields__} | of_summary
     wanted = [(attrgetter(paths[key]), value) for key, value in match.items() if key in paths]
     for section, frameworks in enumerate((view.viewer.frameworks(), view.viewer.completed())):
         for framework in sorted(frameworks, key=lambda f: f.number):
@@ -394,3 +394,66 @@ SOURCES: Sources = {
     "access": (_access, number_place),
 }
 """Query name -> (function that yields its rows from a position on, parser of that position)."""
+
+
+def status_row(view: View) -> Row:
+    """The cluster in one row."""
+    cluster = view.cluster
+    agents: Counter[str] = Counter(agent_state(agent) for agent in cluster.agents.values())
+    agents.update(record.state for record in cluster.inactive_agents.values())
+    ordered = (agent for agent in cluster.agents.values() if agent.cordon or agent.agent_id in cluster.vacating)
+    modes = Counter(agent_mode(cluster, agent) for agent in ordered)
+    connected = sum(map(attrgetter("connected"), cluster.frameworks.values()))
+    tasks: Counter[str] = Counter()
+    for framework in view.viewer.frameworks():
+        tasks.update(map(attrgetter("state"), framework.tasks.values()))
+    # Disconnected agents do not count as capacity, even if tasks still run there.
+    here = [agent for agent in cluster.agents.values() if agent.connected]
+    return {
+        "cluster_id": view.cluster_id,
+        "leader": view.leader,
+        "master_id": view.master_id,
+        "term": view.term,
+        "agents": {state: agents[state] for state in ("active", "disconnected", "recovering", "unreachable", "gone")},
+        "agent_modes": dict(sorted(modes.items())),
+        "frameworks": {
+            "active": connected,
+            "disconnected": len(cluster.frameworks) - connected,
+            "removed": len(cluster.removed),
+        },
+        "tasks": dict(sorted(tasks.items())),
+        "offers": len(view.offers),
+        "resources": amounts(total(agent.total for agent in here)),
+        "used": amounts(total(used for agent in here for used in agent.used.values())),
+        "offered": amounts(total(outstanding.offer.resources for outstanding in view.offers.all())),
+        "pending_operations": view.pending_operations,
+        "held_removals": view.held_removals,
+        "warnings": [
+            *(f"{one.text} ({lasting(one.since_us, view.now_us)})" for one in view.conditions),
+            *_warnings(here, view.now_us),
+        ],
+        "other_warnings": _warnings(here, view.now_us, with_conditions=False),
+        "now_us": view.now_us,
+    }
+
+
+def _warnings(agents: Iterable[AgentEntry], now_us: int, with_conditions: bool = True) -> list[str]:
+    """The agents' warnings for operators: each text once, with the hosts that report it. Conditions are also
+    problems, so `other_warnings`, which `status` prints below its problems, is without them."""
+    hosts: dict[str, list[str]] = {}
+    since_us: dict[str, int] = {}
+    for agent in agents:
+        if agent.info.warning:
+            hosts.setdefault(agent.info.warning, []).append(agent.info.hostname)
+        for condition in agent.conditions if with_conditions else ():
+            hosts.setdefault(condition.text, []).append(agent.info.hostname)
+            begun_us = condition.since_us + agent.shift_us
+            since_us[condition.text] = min(begun_us, since_us.get(condition.text, now_us))
+    shown = []
+    for text, names in list(hosts.items())[:MAX_WARNINGS]:
+        more = f" and {len(names) - MAX_HOSTS} more" if len(names) > MAX_HOSTS else ""
+        age = f" ({lasting(since_us[text], now_us)})" if text in since_us else ""
+        shown.append(f"{', '.join(names[:MAX_HOSTS])}{more}: {text}{age}")
+    if len(hosts) > MAX_WARNINGS:
+        shown.append(f"and {len(hosts) - MAX_WARNINGS} other warnings: see `agents --json`")
+    return shown

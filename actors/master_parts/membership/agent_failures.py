@@ -8,23 +8,10 @@ from __future__ import annotations
 from collections import deque
 from itertools import islice
 
-from ....protocol.ids import Address, AgentId, FrameworkId, Node, Principal
-from ....protocol.messages.agents import (
-    KillTask,
-    Ping,
-    Pong,
-    ReconcileTasks,
-    ShutdownAgent,
-    ShutdownFramework,
-)
+from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
+from ....protocol.messages.agents import KillTask, Ping, Pong, ReconcileTasks, ShutdownAgent, ShutdownFramework
 from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.registry import (
-    AgentRecord,
-    Committed,
-    MarkGone,
-    MarkUnreachable,
-    ProposalRefused,
-)
+from ....protocol.messages.registry import AgentRecord, Committed, MarkGone, MarkUnreachable, ProposalRefused
 from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
 from ....protocol.messages.values import Condition
 from ....protocol.ownership import LOCAL
@@ -32,23 +19,23 @@ from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, timer
-from ...sharing.revocable import set_revocable
+from ...conditions import bounded, obstacles
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
-from ..proposals import Operation
 from ..reconciliation import explicit, status_of
-from ..registry_client import RegistryClient, request_of
+from ..registry_client import Operation, RegistryClient, request_of
 from ..sessions import Sessions
 from ..tables.entries import AgentEntry, TaskEntry
-from ..tables.term_tables import TermTables
-from . import unconfirmed
-from .agent_conditions import bounded, obstacles
+from ..tables.term_tables import TermPart, TermTables
 from .failure_detector import SLICES
 from .history import History
 
+STAGING_DOUBT_US = 10_000_000
+"""A task that has had no update this long after its launch is reconciled with its agent."""
+MAX_DOUBTS = 1_000
+"""Limit on each of tasks, executors and kills checked per agent and ping; the rest follow later."""
 MAX_MARKED_AT_ONCE = 1_000
 """Limit on agents marked unreachable per tick for a missed re-registration deadline; the rest follow in the next."""
-
 CALL_AFTER_US = 1_000_000
 """Delay before a new leader contacts the agents that have not re-registered. Agents notice by themselves that the old
 leader has died, but not that it hangs or is partitioned from the other masters."""
@@ -57,12 +44,10 @@ CALLS_A_TICK = 100
 """Each call may open a connection, and a handshake costs 2 ms: at most a fifth of a core."""
 CALL_ROUNDS = 3
 """After this many rounds the agents' own links have timed out, and they search for the leader themselves."""
-
 AGENT_RECOVERY_US, TASK_RECOVERY_US = 150, 15
 """A new leader's CPU time to register an agent, and each of its tasks (benchmarks/failover.py)."""
 MIN_RECOVERY_MS = 1_000
 """A shorter recovery is not announced, because the agents' default back-off covers it."""
-
 GONE = (
     "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
     " directory (--work-dir): it joins as a new agent"
@@ -70,7 +55,45 @@ GONE = (
 MACHINE_DOWN = "Machine is `DOWN` for maintenance; start the agent again after: mesos-actor maintenance up HOST"
 
 
-class AgentFailures:
+# Finds the tasks, executors and kills that an agent has not confirmed, so that the master can ask again.
+#
+# Messages can be lost silently while a link stays up. An agent retries its unacknowledged updates, but only the master
+# can detect orders that never reached the agent. (Mesos relies on TCP and on re-registration for this.)
+
+
+def unconfirmed_tasks(agent: AgentEntry, now_us: int) -> list[tuple[FrameworkId, TaskId]]:
+    """The tasks that the agent has not confirmed in time; those never reconciled come first."""
+    since_us = now_us - STAGING_DOUBT_US
+    found = [
+        task
+        for task in agent.tasks
+        if task.state is TaskState.STAGING and max(task.history[-1][0], task.asked_us) <= since_us
+    ]
+    found.sort(key=lambda task: task.asked_us)
+    for task in found[:MAX_DOUBTS]:
+        task.asked_us = now_us
+    return [(task.framework_id, task.task_id) for task in found[:MAX_DOUBTS]]
+
+
+def idle_executors(agent: AgentEntry) -> list[tuple[FrameworkId, ExecutorId]]:
+    """The executors without tasks. If one has ended, it holds its resources until the master learns of that."""
+    if not agent.executors:
+        return []
+    busy = {(task.framework_id, task.executor_id) for task in agent.tasks if task.state not in TERMINAL}
+    idle = [(f, e) for f, executors in agent.executors.items() for e in executors if (f, e) not in busy]
+    return idle[:MAX_DOUBTS]
+
+
+def due_kills(agent: AgentEntry) -> list[tuple[FrameworkId, TaskId, int]]:
+    """The kills to resend at this ping: tasks that have not ended, with their grace periods."""
+    due = [(framework, task, grace_ms) for (framework, task), grace_ms in list(agent.kills.items())[:MAX_DOUBTS]]
+    for framework, task, grace_ms in due if len(due) < len(agent.kills) else ():
+        del agent.kills[framework, task]  # to the end, so that the others have their turn
+        agent.kills[framework, task] = grace_ms
+    return due
+
+
+class AgentFailures(TermPart):
     """Detects and handles disconnected and lost agents."""
 
     def __init__(
@@ -82,15 +105,8 @@ class AgentFailures:
         offers: Offers,
         history: History,
     ) -> None:
+        super().__init__(tables)
         self.history = history
-        self.settings = tables.settings
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.journal = tables.journal
-        self.allocator = tables.allocator
-        self.outstanding = tables.outstanding
-        self.liveness = tables.liveness
-        self.timers = tables.timers
         self.registry = registry
         self.portions = portions
         self.sessions = sessions
@@ -118,10 +134,10 @@ class AgentFailures:
             if entry.address:
                 ctx.send(entry.address, here if entry.connected else away)
             if entry.connected and (entry.tasks or entry.executors):
-                self._ask_again(ctx, entry)
+                self._repeat_unconfirmed(ctx, entry)
         doomed = [(agent_id, f"{self.settings.max_missed_pings} pings missed") for agent_id in lost]
         doomed += [(agent_id, "it did not register again in time") for agent_id in self._removable(ctx)]
-        for agent_id, why in self._in_their_turn(ctx, doomed):
+        for agent_id, why in self._rate_limited(ctx, doomed):
             self.mark_unreachable(ctx, agent_id, why)
 
     def _recovery_ms(self) -> int:
@@ -162,7 +178,7 @@ class AgentFailures:
         free = [agent_id for agent_id in late if agent_id not in silent] if held else late
         return free[:MAX_MARKED_AT_ONCE]
 
-    def _in_their_turn(self, ctx: Context, doomed: list[tuple[AgentId, str]]) -> list[tuple[AgentId, str]]:
+    def _rate_limited(self, ctx: Context, doomed: list[tuple[AgentId, str]]) -> list[tuple[AgentId, str]]:
         """The agents that the rate limit allows to mark now. The others come up again while they do not answer."""
         interval_us = self.settings.agent_removal_interval_ms * 1_000
         if interval_us <= 0:
@@ -173,13 +189,13 @@ class AgentFailures:
         self._next_removal_us = ctx.now_us + interval_us
         return waiting[:1]
 
-    def _ask_again(self, ctx: Context, entry: AgentEntry) -> None:
+    def _repeat_unconfirmed(self, ctx: Context, entry: AgentEntry) -> None:
         """Repeat or reconcile orders that the agent should have confirmed by now: they may have been lost."""
-        tasks, executors = unconfirmed.unconfirmed_tasks(entry, ctx.now_us), unconfirmed.idle_executors(entry)
+        tasks, executors = unconfirmed_tasks(entry, ctx.now_us), idle_executors(entry)
         if tasks or executors:
             number = self.cluster.last_number
             ctx.send(entry.address, ReconcileTasks(self.term.number, tuple(tasks), tuple(executors), number))
-        for framework_id, task_id, grace_ms in unconfirmed.due_kills(entry):
+        for framework_id, task_id, grace_ms in due_kills(entry):
             framework = self.cluster.frameworks.get(framework_id)
             task = framework.tasks.get(task_id) if framework is not None else None
             by = task.killed_by if task is not None else Principal("")
@@ -202,7 +218,7 @@ class AgentFailures:
         if entry.ledger is not None:
             entry.ledger.used_bytes = {(role, volume_id): used for role, volume_id, used in message.volumes}
         if message.revocable != entry.revocable and entry.connected and entry.registered:
-            set_revocable(ctx, self.offers, entry, message.revocable)
+            self.offers.set_revocable(ctx, entry, message.revocable)
         if message.conditions != entry.conditions and entry.connected:
             self.note_conditions(ctx, entry, message.conditions)
 
@@ -217,14 +233,14 @@ class AgentFailures:
         if entry.healthy:
             self.journal.add(ctx, "agent-ready", "no condition blocks launches", entry.agent_id)
             ctx.log("agent_ready", agent=entry.agent_id)
-            self.offers.want_allocation(ctx)
+            self.offers.schedule_allocation(ctx)
         else:
             text = obstacles(entry.conditions, ctx.now_us - entry.shift_us)
             ctx.warn("agent_not_ready", agent=entry.agent_id, text=text)
             self.journal.add(ctx, "agent-not-ready", text, entry.agent_id)
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-not-ready")
 
-    def agents_away(self, ctx: Context, node: Node) -> None:
+    def disconnect_node(self, ctx: Context, node: Node) -> None:
         """Disconnect the agents of a process whose link was lost. They are expected to return."""
         for entry in list(self.cluster.agents_on.get(node, ())):
             if entry.connected:
@@ -261,7 +277,7 @@ class AgentFailures:
         record = next(r for r in committed.records if isinstance(r, AgentRecord))
         text = f"Agent {record.agent_id} is unreachable"
         self.journal.add(ctx, "agent-unreachable", self._causes.pop(record.agent_id, ""), record.agent_id)
-        work = self._lose(ctx, record.agent_id, record, TaskState.UNREACHABLE, Reason.AGENT_REMOVED, text)
+        work = self._remove_agent(ctx, record.agent_id, record, TaskState.UNREACHABLE, Reason.AGENT_REMOVED, text)
         self.portions.do(ctx, ("lose", record.agent_id), work)
 
     @handles(MarkAgentGone, sender=Sender.OPERATOR)
@@ -284,13 +300,13 @@ class AgentFailures:
         self.journal.add(ctx, "agent-gone", cause, record.agent_id)
         if entry is not None and entry.connected:
             ctx.send(entry.address, ShutdownAgent(GONE, end_tasks=True))
-        self._tell_unreachable_gone(ctx, record.agent_id, text)
-        self.portions.do(ctx, ("lose", record.agent_id), self._write_off(ctx, operation, record, text))
+        self._report_unreachable_gone(ctx, record.agent_id, text)
+        self.portions.do(ctx, ("lose", record.agent_id), self._remove_gone(ctx, operation, record, text))
 
-    def _write_off(self, ctx: Context, operation: Operation, record: AgentRecord, text: str) -> Portions[None]:
+    def _remove_gone(self, ctx: Context, operation: Operation, record: AgentRecord, text: str) -> Portions[None]:
         """Remove a gone agent permanently. Notify the frameworks of its tasks, and reply to the requesters."""
         state, reason = TaskState.GONE_BY_OPERATOR, Reason.AGENT_REMOVED_BY_OPERATOR
-        ctx = yield from self._lose(ctx, record.agent_id, record, state, reason, text)
+        ctx = yield from self._remove_agent(ctx, record.agent_id, record, state, reason, text)
         for framework_id, task_id in self.cluster.awaited.take(record.agent_id):
             framework = self.cluster.frameworks.get(framework_id)
             if framework is not None and framework.connected:
@@ -299,11 +315,11 @@ class AgentFailures:
                     ctx.send(framework.address, Update(framework_id, status))
         self.registry.answer_done(ctx, operation)
 
-    def _tell_unreachable_gone(self, ctx: Context, agent_id: AgentId, text: str) -> None:
+    def _report_unreachable_gone(self, ctx: Context, agent_id: AgentId, text: str) -> None:
         """Report the agent's unreachable tasks as gone too."""
         state, reason = TaskState.GONE_BY_OPERATOR, Reason.AGENT_REMOVED_BY_OPERATOR
-        for task in self.cluster.end_out_of_reach(agent_id, state, ctx.now_us, reason, text):
-            self.sessions.tell_status(ctx, task, status_of(task, state, reason, text, ctx.now_us))
+        for task in self.cluster.end_unreachable(agent_id, state, ctx.now_us, reason, text):
+            self.sessions.send_status(ctx, task, status_of(task, state, reason, text, ctx.now_us))
 
     @after_refusal(MarkUnreachable, MarkGone)
     def agent_not_marked(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
@@ -313,11 +329,11 @@ class AgentFailures:
         self._causes.pop(command.agent_id, None)
         if refused.reason == "unknown-agent":
             text = f"Agent {command.agent_id} is not in the registry"
-            work = self._lose(ctx, command.agent_id, None, TaskState.GONE, Reason.AGENT_REMOVED, text)
+            work = self._remove_agent(ctx, command.agent_id, None, TaskState.GONE, Reason.AGENT_REMOVED, text)
             self.portions.do(ctx, ("lose", command.agent_id), work)
         return False
 
-    def _lose(
+    def _remove_agent(
         self,
         ctx: Context,
         agent_id: AgentId,
@@ -335,10 +351,7 @@ class AgentFailures:
             return ctx
         self.portions.give_up(("join", agent_id))
         concerned: dict[FrameworkId, None] = dict.fromkeys((*entry.executors, *(t.framework_id for t in entry.tasks)))
-        for offer_id in self.outstanding.of_agent(agent_id):
-            outstanding = self.outstanding.get(offer_id)
-            if outstanding is not None:
-                concerned[outstanding.framework_id] = None
+        concerned |= dict.fromkeys(one.framework_id for one in self.outstanding.on_agent(agent_id))
         self.offers.rescind(ctx, self.outstanding.of_agent(agent_id), "agent-lost")
         self.liveness.forget(agent_id)
         if entry.connected:
@@ -356,8 +369,8 @@ class AgentFailures:
                 self.cluster.forget_executor(entry, framework_id, executor_id)
         self.cluster.forget_agent(entry, record)
         for framework_id in concerned:
-            self.sessions.tell(ctx, framework_id, AgentLost(agent_id))
-        self.offers.want_allocation(ctx)
+            self.sessions.send_to_framework(ctx, framework_id, AgentLost(agent_id))
+        self.offers.schedule_allocation(ctx)
         ctx.log("agent_removed", agent=agent_id, text=text)
         return ctx
 
@@ -369,5 +382,5 @@ class AgentFailures:
             self.journal.add(ctx, "task-lost", text, task.agent_id, task.framework_id, task.task_id)
         since_us = since_us if task.state is TaskState.UNREACHABLE else 0
         if task.forwarded not in TERMINAL:
-            self.sessions.tell_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us, since_us))
+            self.sessions.send_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us, since_us))
         self.cluster.forget_task(task)

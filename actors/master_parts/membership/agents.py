@@ -5,58 +5,237 @@ Source: Mesos src/master/master.cpp `registerSlave`, `reregisterSlave`.
 
 from __future__ import annotations
 
-from ....protocol.ids import Address, FrameworkId, TaskId, node_of
+from collections.abc import Sequence
+
+import msgspec
+
+from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, node_of
 from ....protocol.messages.agents import (
     KillTask,
     Ping,
     RegisterAgent,
     Registered,
+    RegistrationPart,
+    RegistrationPartReceived,
     ShutdownAgent,
     ShutdownFramework,
 )
-from ....protocol.messages.registry import (
-    AdmitAgent,
-    AgentRecord,
-    Committed,
-    ProposalRefused,
-    UpdateAgent,
-)
+from ....protocol.messages.registry import AdmitAgent, AgentRecord, Committed, ProposalRefused, UpdateAgent
 from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost
+from ....protocol.messages.values import ExecutorReport, TaskReport
 from ....protocol.ownership import LOCAL
+from ....protocol.resources.bundle import Resources, total
 from ....protocol.senders import Sender
-from ....protocol.task_state import Reason
+from ....protocol.task_state import TERMINAL, Reason, TaskState, may_follow
 from ....protocol.validation import rules as validation
+from ...access.authorizer import Authorizer
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, recovers
 from ...reservations.master_operations import ResourceOperations
+from ...task_history import Change, missed, note
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
-from ..proposals import Operation, Request
 from ..reconciliation import status_of
-from ..registry_client import RegistryClient
+from ..registry_client import Operation, RegistryClient, Request
 from ..sessions import Sessions
-from ..tables.entries import AgentEntry
-from ..tables.term_tables import TermTables
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from ..tables.term_tables import TermPart, TermTables
 from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
-from .history import History
-from .recall import shift_us
-from .reregistration import (
-    Held,
-    Rejoined,
-    find_missing,
-    take_rest,
-    take_tasks,
-)
+from .history import History, shift_us, shifted
 
+Held = dict[tuple[FrameworkId, Role], Resources]
+"""Resources found to be in use, by framework and role."""
 MAX_MISSING_TASKS = 10_000
 """The missing tasks that one reply names, so that it fits a message. For more, the agent must register again."""
 _NOT_KNOWN = (
     "Agent {} is not known here with this work directory: it left, was forgotten, or the directory is a copy; start it"
     " with an empty work directory to join as a new agent"
 )
+MAX_UNFINISHED_BYTES = 1 << 30
+"""The parts that a leader keeps for all agents together. Above it, the largest registration must start again."""
 
 
-class Agents:
+# Re-registration: merges the tasks and executors that an agent reports into the master's state.
+#
+# Source: Mesos src/master/master.cpp `_reregisterSlave`, `reconcileKnownSlave`
+
+
+class Rejoined(msgspec.Struct, eq=False):
+    """The result of the merge: the work that remains for the caller."""
+
+    #: executors that the agent has, or that were launched with a missing task
+    expected: set[tuple[FrameworkId, ExecutorId]] = set()
+    #: frameworks on the agent, with the tasks that it has reported so far
+    named: dict[FrameworkId, set[TaskId]] = {}
+    #: tasks that the master has, or had when the agent became unreachable, but the agent did not report
+    missing: list[tuple[FrameworkId, TaskId]] = []
+    #: missing tasks that the master launched there and has had no update of
+    launched: list[tuple[FrameworkId, TaskId]] = []
+    #: tasks whose id is now in use on another agent: to be killed here
+    doubles: list[TaskReport] = []
+    #: tasks whose end the master learns from this report
+    ended: list[TaskEntry] = []
+    #: executors that the master had but the agent did not report
+    lost: list[tuple[FrameworkId, ExecutorId]] = []
+
+
+def take_tasks(
+    result: Rejoined, cluster: ClusterState, agent: AgentEntry, tasks: Sequence[TaskReport], now_us: int, by_us: int = 0
+) -> tuple[list[TaskEntry], Held]:
+    """Merge some of the agent's tasks into the cluster state; the agent's report takes precedence. `by_us` is the
+    offset to add to the times in `tasks` (history.py).
+
+    Returns the tasks that were new to the master, and their resources, which the caller reports to the allocator.
+    """
+    returned: list[TaskEntry] = []
+    held: dict[tuple[FrameworkId, Role], list[Resources]] = {}
+    for report in tasks:
+        result.named.setdefault(report.framework_id, set()).add(report.task_id)
+        framework = cluster.frameworks.get(report.framework_id)
+        if framework is not None:
+            _take_task(cluster, agent, framework, report, now_us, by_us, result, returned)
+    for task in returned:
+        if task.state not in TERMINAL:
+            task.held = True
+            held.setdefault((task.framework_id, task.role), []).append(task.resources)
+    return returned, _hold(cluster, agent, held)
+
+
+def take_rest(
+    result: Rejoined,
+    cluster: ClusterState,
+    agent: AgentEntry,
+    executors: Sequence[ExecutorReport],
+    now_us: int,
+) -> Held:
+    """Merge the agent's executors, after all tasks are merged and the missing ones found. Returns their resources."""
+    held: dict[tuple[FrameworkId, Role], list[Resources]] = {}
+    for executor in executors:
+        result.named.setdefault(executor.framework_id, set())
+        if executor.framework_id in cluster.frameworks:
+            _take_executor(cluster, agent, executor, held)
+    _find_lost(cluster, agent, executors, result)
+    _find_gone(cluster, agent, result, now_us)
+    return _hold(cluster, agent, held)
+
+
+def _hold(cluster: ClusterState, agent: AgentEntry, held: dict[tuple[FrameworkId, Role], list[Resources]]) -> Held:
+    found = {key: resources for key, bundles in held.items() if (resources := total(bundles))}
+    for (framework_id, role), resources in found.items():
+        cluster.hold(agent, framework_id, role, resources)
+    return found
+
+
+def _take_task(
+    cluster: ClusterState,
+    agent: AgentEntry,
+    framework: FrameworkEntry,
+    report: TaskReport,
+    now_us: int,
+    by_us: int,
+    result: Rejoined,
+    returned: list[TaskEntry],
+) -> None:
+    task = framework.tasks.get(report.task_id)
+    if task is not None and task.agent_id != agent.agent_id:
+        result.doubles.append(report)
+        return
+    had_ended = task is not None and task.state in TERMINAL
+    if task is not None:
+        if report.state is not task.state and may_follow(task.state, report.state):
+            *earlier, (at_us, _, reason, text) = _news(task, report, now_us, by_us)
+            for change in earlier:
+                note(task.history, *change)
+            cluster.change(task, report.state, at_us, reason, text)
+            task.reported = report.update_id
+    else:
+        task = TaskEntry.of(cluster.next_number(), framework.framework_id, agent.agent_id, report.role, report, now_us)
+        former = cluster.pop_unreachable(framework, report.task_id)
+        if former is not None:
+            task.history = former.history
+            for change in _news(task, report, now_us, by_us):
+                note(task.history, *change)
+        elif report.history:
+            task.history = shifted(report.history, by_us)
+        task.reported = report.update_id if report.history else UpdateId("")
+        cluster.add_task(framework, agent, task)
+        returned.append(task)
+    if task.state in TERMINAL and not had_ended:
+        result.ended.append(task)
+    task.container_id = report.container_id or task.container_id
+    if report.healthy is not None:
+        task.healthy = report.healthy
+    cluster.changes.note(task)
+
+
+def _news(task: TaskEntry, report: TaskReport, now_us: int, by_us: int) -> list[Change]:
+    """The task's state changes while its agent was disconnected, the current state last. A query may arrive before the
+    updates that report them."""
+    told = [*missed(task.history, shifted(report.history, by_us))]
+    if not told or told[-1][1] != report.state:
+        told.append((now_us, report.state, "", ""))
+    since_us = task.history[-1][0]
+    return [(min(now_us, max(since_us, at_us)), state, reason, text) for at_us, state, reason, text in told]
+
+
+def _take_executor(
+    cluster: ClusterState,
+    agent: AgentEntry,
+    report: ExecutorReport,
+    held: dict[tuple[FrameworkId, Role], list[Resources]],
+) -> None:
+    known = agent.executors.get(report.framework_id, {}).get(report.executor.executor_id)
+    if known is not None:
+        known.container_id, known.seen = report.container_id, True
+        cluster.changes.note(("executor", agent.agent_id, report.framework_id, report.executor.executor_id))
+        return
+    entry = ExecutorEntry(report.executor, report.role, report.container_id, held=True, seen=True)
+    cluster.add_executor(agent, report.framework_id, entry)
+    held.setdefault((report.framework_id, report.role), []).append(report.executor.resources)
+
+
+def find_missing(result: Rejoined, cluster: ClusterState, agent: AgentEntry, tasks: Sequence[TaskEntry]) -> None:
+    """Find those of `tasks`, which the master just had on this agent, that the agent did not report."""
+    for task in tasks:
+        if task.task_id in result.named.get(task.framework_id, ()) or task not in agent.tasks:
+            continue
+        if task.state in TERMINAL:
+            cluster.forget_task(task)  # its end was acknowledged to the agent, which has forgotten it
+        else:
+            result.missing.append((task.framework_id, task.task_id))
+            result.expected.add((task.framework_id, task.executor_id))  # launched with the task; may be in flight
+            if task.state is TaskState.STAGING:
+                result.launched.append((task.framework_id, task.task_id))
+
+
+def _find_lost(cluster: ClusterState, agent: AgentEntry, executors: Sequence[ExecutorReport], result: Rejoined) -> None:
+    result.expected.update((r.framework_id, r.executor.executor_id) for r in executors)
+    for framework_id, mine in agent.executors.items():
+        result.lost += [(framework_id, name) for name in mine if (framework_id, name) not in result.expected]
+    for framework_id, executor in result.lost:
+        cluster.forget_executor(agent, framework_id, executor)
+
+
+def _find_gone(cluster: ClusterState, agent: AgentEntry, result: Rejoined, now_us: int) -> None:
+    """Find the unreachable tasks that did not return with the agent, so that it reports them reliably. The agent is
+    asked until it does, because it ignores the reply to a registration that it has since retried."""
+    for framework_id, task_id in list(agent.unconfirmed_missing):
+        framework = cluster.frameworks.get(framework_id)
+        if framework is None or task_id in framework.tasks:
+            del agent.unconfirmed_missing[framework_id, task_id]
+    text = "The agent came back without it"
+    for task in cluster.end_unreachable(agent.agent_id, TaskState.DROPPED, now_us, Reason.RECONCILIATION, text):
+        if task.task_id not in cluster.frameworks[task.framework_id].tasks:  # else its id is in use elsewhere by now
+            agent.unconfirmed_missing[task.framework_id, task.task_id] = None
+    for framework_id, task_id in cluster.awaited.take(agent.agent_id):
+        framework = cluster.frameworks.get(framework_id)
+        if framework is not None and task_id not in framework.tasks:
+            agent.unconfirmed_missing[framework_id, task_id] = None
+    result.missing += agent.unconfirmed_missing
+
+
+class Agents(TermPart):
     """Agents: admission and registration."""
 
     def __init__(
@@ -70,15 +249,7 @@ class Agents:
         history: History,
         operations: ResourceOperations,
     ) -> None:
-        self.settings = tables.settings
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.journal = tables.journal
-        self.allocator = tables.allocator
-        self.outstanding = tables.outstanding
-        self.liveness = tables.liveness
-        self.replies = tables.replies
-        self.timers = tables.timers
+        super().__init__(tables)
         self.registry = registry
         self.portions = portions
         self.sessions = sessions
@@ -99,15 +270,17 @@ class Agents:
 
     @handles(RegisterAgent, sender=Sender.HOST)
     def on_register_agent(self, ctx: Context, sender: Address, message: RegisterAgent) -> None:
-        work = self._judge(ctx, Request(sender, LOCAL, message), message)
+        work = self._validate(ctx, Request(sender, LOCAL, message), message)
         self.portions.do(ctx, ("join", message.agent_id), work, node_of(sender))
 
-    def _judge(self, ctx: Context, request: Request, message: RegisterAgent) -> Portions[None]:
+    def _validate(self, ctx: Context, request: Request, message: RegisterAgent) -> Portions[None]:
         """Refuse a registration that is invalid or meant for another master; otherwise register the agent."""
         sender, tasks, size = request.sender, message.tasks, self.portions.portion_of(ctx)
         is_ours = message.cluster_id in ("", self.term.cluster_id)
         if is_ours and message.term < self.term.number and not self._is_first(message):
-            self._ask_anew(ctx, request)  # before the costly validation: every agent begins like this after a failover
+            self._request_new_registration(
+                ctx, request
+            )  # before the costly validation: every agent begins like this after a failover
             return
         problem = validation.registration_error(message)
         known: dict[FrameworkId, set[TaskId]] = {}
@@ -123,14 +296,14 @@ class Agents:
                 f"This agent belongs to cluster {message.cluster_id}, and this master leads {self.term.cluster_id}:"
                 " point the agent at its own masters, or give it an empty work directory"
             )
-            self._shut_out(ctx, sender, text)
+            self._shut_down_agent(ctx, sender, text)
         elif message.term > self.term.number:
             ctx.warn("agent_of_the_future", sender=sender, term=message.term, own_term=self.term.number)
-            self._ask_anew(ctx, request)
+            self._request_new_registration(ctx, request)
         else:
             self._register(ctx, request, message)
 
-    def _ask_anew(self, ctx: Context, request: Request) -> None:
+    def _request_new_registration(self, ctx: Context, request: Request) -> None:
         text = f"This was not meant for a leader of term {self.term.number}: say again what there is"
         self.replies.refuse(ctx, request.sender, request.message, OTHER_TERM, text)
 
@@ -152,9 +325,9 @@ class Agents:
                 f" it is known as '{entry.info.hostname}': start it with --hostname {entry.info.hostname}, or, to join"
                 " as a new agent under the new name, with an empty work directory (--work-dir)"
             )
-            self._shut_out(ctx, request.sender, text)
+            self._shut_down_agent(ctx, request.sender, text)
             return
-        if self._is_double(ctx, entry, request.sender):
+        if self._is_duplicate(ctx, entry, request.sender):
             return
         busy = self.registry.pending.about(("agent", entry.agent_id))
         if busy is not None or entry.info != message.info:
@@ -167,7 +340,7 @@ class Agents:
     def _register_absent(self, ctx: Context, request: Request, message: RegisterAgent) -> None:
         """Register a new agent, or one that is not active in this master's tables."""
         if self.cluster.is_down(message.info):
-            self._shut_out(ctx, request.sender, MACHINE_DOWN, end_tasks=True)
+            self._shut_down_agent(ctx, request.sender, MACHINE_DOWN, end_tasks=True)
             return
         if not message.agent_id:
             subject, pending = ("registration", message.registration), self.registry.pending
@@ -181,16 +354,16 @@ class Agents:
             return
         known = self.cluster.agents.get(message.agent_id) or self.cluster.inactive_agents.get(message.agent_id)
         if known is not None and known.registration != message.registration:
-            self._shut_out(ctx, request.sender, _NOT_KNOWN.format(message.agent_id))
+            self._shut_down_agent(ctx, request.sender, _NOT_KNOWN.format(message.agent_id))
         elif isinstance(known, AgentRecord) and known.state == "gone":
-            self._shut_out(ctx, request.sender, GONE, end_tasks=True)
+            self._shut_down_agent(ctx, request.sender, GONE, end_tasks=True)
         else:
             # If this master was paused, the agent may have joined under a newer leader that this master does not know.
             # So the registry, which answers only the current leader, decides whether the agent is unknown.
             command = UpdateAgent(message.agent_id, message.info, ctx.now_us)
             self.registry.propose(ctx, ("agent", message.agent_id), command, request)
 
-    def _is_double(self, ctx: Context, entry: AgentEntry, sender: Address) -> bool:
+    def _is_duplicate(self, ctx: Context, entry: AgentEntry, sender: Address) -> bool:
         """Whether two agents share one work directory. The old agent is pinged: if it answers, the new one is shut
         down. Without an answer within a ping interval, the old agent counts as dead although its link is still open."""
         if not entry.connected or entry.address == sender:
@@ -206,11 +379,11 @@ class Agents:
                 f"Agent {entry.agent_id} is alive at {entry.address}, and this agent uses the same work directory (or"
                 " a copy): give each agent its own"
             )
-            self._shut_out(ctx, sender, text)
+            self._shut_down_agent(ctx, sender, text)
             return True
         return ctx.now_us - since_us < self.settings.ping_interval_ms * 1_000
 
-    def _shut_out(self, ctx: Context, sender: Address, text: str, end_tasks: bool = False) -> None:
+    def _shut_down_agent(self, ctx: Context, sender: Address, text: str, end_tasks: bool = False) -> None:
         ctx.warn("agent_shut_out", sender=sender, text=text)
         ctx.send(sender, ShutdownAgent(text, end_tasks))
 
@@ -230,10 +403,12 @@ class Agents:
             self.liveness.open_window(record.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
         for request in operation.requests[-1:]:
             message = request.message
-            if not isinstance(message, RegisterAgent) or self._is_double(ctx, entry, request.sender):
+            if not isinstance(message, RegisterAgent) or self._is_duplicate(ctx, entry, request.sender):
                 continue
             if returning and not message.agent_id:
-                self._ask_anew(ctx, request)  # a delayed first request: the agent has since joined and been lost
+                self._request_new_registration(
+                    ctx, request
+                )  # a delayed first request: the agent has since joined and been lost
             elif message.info == record.info:
                 self._join(ctx, request.sender, message, entry)
             else:
@@ -247,16 +422,16 @@ class Agents:
             assert isinstance(request.message, RegisterAgent)
             unknown = _NOT_KNOWN.format(request.message.agent_id)
             text = unknown if refused.reason == "unknown-agent" else GONE
-            self._shut_out(ctx, request.sender, text, end_tasks=refused.reason == "gone")
+            self._shut_down_agent(ctx, request.sender, text, end_tasks=refused.reason == "gone")
         return True
 
     def _join(self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry) -> None:
-        work = self._take_in(ctx, sender, message, entry)
+        work = self._merge_report(ctx, sender, message, entry)
         self.portions.do(ctx, ("join", entry.agent_id), work, node_of(sender))
 
-    def _take_in(self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry) -> Portions[None]:
+    def _merge_report(self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry) -> Portions[None]:
         """Merge the agent's reported state into the master's, and send the resulting notifications."""
-        self._make_room(ctx, sender, entry)
+        self._disconnect_other(ctx, sender, entry)
         self.cluster.flush()
         self.history.on_registration(ctx, entry, message)
         by_us = shift_us(message.time_us, ctx.now_us)
@@ -270,24 +445,24 @@ class Agents:
                 ctx = yield
             portion = tasks[at : at + size]
             returned, held = take_tasks(joined, self.cluster, entry, portion, ctx.now_us, by_us)
-            self._use_more(ctx, entry, held)
+            self._add_used(ctx, entry, held)
             self.journal.tasks_reported(ctx, entry, joined.ended)
             joined.ended.clear()
             for task in returned if entry.returns else ():
                 text, reason = "Unreachable agent reregistered", Reason.AGENT_REREGISTERED
-                self.sessions.tell_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us))
+                self.sessions.send_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us))
         known = list(entry.tasks)
         for at in range(0, len(known), size):
             if at:
                 ctx = yield
             find_missing(joined, self.cluster, entry, known[at : at + size])
-        self._use_more(ctx, entry, take_rest(joined, self.cluster, entry, message.executors, ctx.now_us))
+        self._add_used(ctx, entry, take_rest(joined, self.cluster, entry, message.executors, ctx.now_us))
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
-        self._make_room(ctx, sender, entry)  # again: another agent may have registered between portions
+        self._disconnect_other(ctx, sender, entry)  # again: another agent may have registered between portions
         self._note_return(ctx, entry)
         self.operations.on_registration(ctx, entry, sender, message)
-        self._tell_allocator(entry)
+        self._update_allocator(entry)
         self.cluster.connect_agent(entry, sender)
         entry.reregistered_us = ctx.now_us if entry.registered_us else 0
         entry.registered_us = entry.registered_us or ctx.now_us
@@ -295,6 +470,24 @@ class Agents:
         self.failures.note_conditions(ctx, entry, message.conditions)
         entry.challenge = None
         self.liveness.watch(entry.agent_id)
+        self._confirm_registration(ctx, sender, message, entry, joined)
+        for framework_id in joined.named:
+            if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):
+                ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
+        for double in joined.doubles:
+            ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0))
+        self._repeat_kills(ctx, sender, entry)
+        for framework_id, executor_id in joined.lost:
+            self.sessions.send_to_framework(
+                ctx, framework_id, ExecutorLost(entry.agent_id, executor_id, framework_id=framework_id)
+            )
+        self.offers.schedule_allocation(ctx)
+        ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
+
+    def _confirm_registration(
+        self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry, joined: Rejoined
+    ) -> None:
+        """Send `Registered`. If it cannot name all missing tasks, have the agent register again for the rest."""
         ping_timeout_ms = self.settings.ping_interval_ms * self.settings.max_missed_pings
         missing = tuple(joined.missing[:MAX_MISSING_TASKS])
         launched = tuple(filter(set(missing).__contains__, joined.launched))
@@ -316,16 +509,6 @@ class Agents:
         if len(missing) < len(joined.missing):
             ctx.send(sender, Ping(self.term.number, connected=False))
         entry.access_digest = self.cluster.access.digest
-        for framework_id in joined.named:
-            if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):
-                ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
-        for double in joined.doubles:
-            ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0))
-        self._repeat_kills(ctx, sender, entry)
-        for framework_id, executor_id in joined.lost:
-            self.sessions.tell(ctx, framework_id, ExecutorLost(entry.agent_id, executor_id, framework_id=framework_id))
-        self.offers.want_allocation(ctx)
-        ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
 
     def _repeat_kills(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
         for (framework_id, task_id), grace_ms in list(entry.kills.items()):
@@ -342,13 +525,13 @@ class Agents:
         if entry.agent_id in self.cluster.vacating:
             self.timers.arm(ctx, "drains", 0)
 
-    def _make_room(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
+    def _disconnect_other(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
         """Disconnect any other agent that is registered at this address."""
         other = self.cluster.agent_at.get(sender)
         if other is not None and other is not entry:
             self.failures.disconnect_agent(ctx, other)
 
-    def _use_more(self, ctx: Context, entry: AgentEntry, held: Held) -> None:
+    def _add_used(self, ctx: Context, entry: AgentEntry, held: Held) -> None:
         """Account for resources that turned out to be in use, and so must no longer be on offer."""
         if held:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
@@ -356,7 +539,7 @@ class Agents:
             for (framework_id, role), resources in held.items():
                 self.allocator.add_used(entry.agent_id, framework_id, role, resources)
 
-    def _tell_allocator(self, entry: AgentEntry) -> None:
+    def _update_allocator(self, entry: AgentEntry) -> None:
         agent_id, info = entry.agent_id, entry.info
         if not entry.registered:
             entry.registered = True
@@ -368,3 +551,47 @@ class Agents:
         self.allocator.update_agent(agent_id, entry.total, info.attributes)
         if not entry.connected:
             self.allocator.set_agent_active(agent_id, entry.ready)
+
+
+class RegistrationParts(TermPart):
+    """The unfinished registration of each agent."""
+
+    def __init__(self, tables: TermTables, agents: Agents, authorizer: Authorizer) -> None:
+        super().__init__(tables)
+        self._authorizer = authorizer
+        self._agents = agents
+        #: sender -> its attempt, and the bytes so far
+        self._unfinished: dict[Address, tuple[int, bytearray]] = {}
+
+    @handles(RegistrationPart, sender=Sender.HOST)
+    def on_part(self, ctx: Context, sender: Address, part: RegistrationPart) -> None:
+        """Keep the part and ask for the next, or register the agent. A repeated or stale part is ignored."""
+        attempt, data = self._unfinished.get(sender, (None, bytearray()))
+        if attempt != part.attempt:
+            data = bytearray()
+        if part.offset_bytes != len(data):
+            return
+        data += part.data
+        if part.is_last:
+            self._unfinished.pop(sender, None)
+            self._register(ctx, sender, part, data)
+            return
+        self._unfinished[sender] = part.attempt, data
+        while sum(len(kept) for _, kept in self._unfinished.values()) > MAX_UNFINISHED_BYTES:
+            largest = max(self._unfinished, key=lambda one: len(self._unfinished[one][1]))
+            ctx.warn("registration_dropped", sender=largest, size_bytes=len(self._unfinished.pop(largest)[1]))
+        if sender in self._unfinished:
+            ctx.send(sender, RegistrationPartReceived(part.attempt, len(data)))
+
+    def _register(self, ctx: Context, sender: Address, last: RegistrationPart, data: bytearray) -> None:
+        try:
+            whole = msgspec.msgpack.decode(data, type=RegisterAgent)
+        except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:
+            self.replies.refuse(ctx, sender, last, "invalid", f"RegistrationPart.data is no RegisterAgent: {error}")
+            return
+        if self._authorizer.host(ctx, sender, whole) is not None:
+            self._agents.on_register_agent(ctx, sender, whole)
+
+    def link_lost(self, node: Node) -> None:
+        for sender in [one for one in self._unfinished if node_of(one) == node]:
+            del self._unfinished[sender]

@@ -14,7 +14,7 @@ from typing import TypeVar
 from ....protocol.access import Access
 from ....protocol.decoded_size import decoded_bytes
 from ....protocol.fair_bounds import evicted
-from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, node_of
+from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, id_error, node_of
 from ....protocol.messages.hosts import MachineId, Maintenance
 from ....protocol.messages.quotas import Quota
 from ....protocol.messages.registry import AgentRecord, FrameworkRecord
@@ -28,24 +28,67 @@ from ...access.audit_log import AuditLog
 from ...access.framework_index import FrameworkIndex
 from ...access.secret_store import SecretStore
 from ...allocator.interface import Allocator
-from ...allocator.policy import policy_of
+from ...allocator.state import policy_of
 from ...problems.suspects import Suspect
 from ...settings import MasterSettings
+from ...task_history import note
 from ..change_feed.change_log import ChangeLog
-from .entries import AgentEntry, ExecutorEntry, FrameworkEntry, PrincipalUsage, TaskEntry, text_bytes, update_bytes
-from .unreachable_tasks import UnreachableTasks
+from .entries import (
+    AgentEntry,
+    ExecutorEntry,
+    FrameworkEntry,
+    PrincipalUsage,
+    Refusal,
+    TaskEntry,
+    text_bytes,
+    update_bytes,
+)
 
-__all__ = ["AgentEntry", "ClusterState", "ExecutorEntry", "FrameworkEntry", "TaskEntry"]
-
+MAX_AWAITED = 10_000
+"""Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state
+at the next reconciliation."""
+TaskKey = tuple[FrameworkId, TaskId]
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
 ENTRY_BYTES = 1_000
 """The memory of a plain task or a refused launch."""
-
 Key = tuple[FrameworkId, AgentId, Role]
-Refusal = tuple[int, AgentId, TaskId, str]
 K = TypeVar("K")
 V = TypeVar("V")
+
+
+# Tasks that this leader has reported as unreachable without having an entry for them.
+#
+# A leader that marks an agent unreachable remembers its tasks and resolves them when the agent returns. The next leader
+# learns of such tasks only from frameworks' reconciliation requests. After replying UNREACHABLE it must also deliver
+# the outcome: an agent that returns without such a task is asked to report it as missing.
+
+
+class UnreachableTasks:
+    """The awaited tasks, by agent. The caller must skip frameworks that have since been removed."""
+
+    def __init__(self) -> None:
+        self._by: dict[Principal, dict[tuple[AgentId, TaskKey], None]] = {}
+        self._on: dict[AgentId, dict[TaskKey, Principal]] = {}
+
+    def add(self, principal: Principal, framework_id: FrameworkId, task_id: TaskId, agent_id: AgentId) -> None:
+        """Record that a task on this agent was reported as unreachable to a framework of `principal`. Invalid task ids
+        are ignored."""
+        if id_error(task_id) is not None:
+            return
+        mine, key = self._by.setdefault(principal, {}), (framework_id, task_id)
+        mine[agent_id, key] = None
+        self._on.setdefault(agent_id, {})[key] = principal
+        if len(mine) > MAX_AWAITED:
+            oldest, key = next(iter(mine))
+            del mine[oldest, key], self._on[oldest][key]
+
+    def take(self, agent_id: AgentId) -> list[TaskKey]:
+        """Remove and return the tasks awaited on this agent, whose outcome is now known."""
+        found = self._on.pop(agent_id, {})
+        for key, principal in found.items():
+            del self._by[principal][agent_id, key]
+        return list(found)
 
 
 class ClusterState:
@@ -59,7 +102,7 @@ class ClusterState:
         #: unreachable and gone agents
         self.inactive_agents: dict[AgentId, AgentRecord] = {}
         #: agent -> its unreachable tasks, which are also in their frameworks' `unreachable`
-        self.out_of_reach: dict[AgentId, dict[TaskEntry, None]] = {}
+        self.unreachable_on: dict[AgentId, dict[TaskEntry, None]] = {}
         #: unreachable tasks from an earlier term, known to this leader only through their frameworks
         self.awaited = UnreachableTasks()
         self.frameworks: dict[FrameworkId, FrameworkEntry] = {}
@@ -105,7 +148,7 @@ class ClusterState:
         self.inactive_agents.pop(record.agent_id, None)
         entry = self.agents.get(record.agent_id)
         if entry is None:
-            entry = AgentEntry(self.next_number(), record)
+            entry = AgentEntry(self.next_number(), record.agent_id, record.info, record.registration, record.cordon)
             self.agents[record.agent_id] = entry
             self.agent_with[record.registration] = entry
             self.not_reregistered[record.agent_id] = None
@@ -192,7 +235,7 @@ class ClusterState:
         entry = self.frameworks.get(record.framework_id)
         if entry is None:
             limit = self.settings.max_completed_tasks_per_framework
-            entry = FrameworkEntry(self.next_number(), record, limit)
+            entry = FrameworkEntry.of(self.next_number(), record, limit)
             if record.info.principal not in TRUSTED:
                 entry.usage = self.usages.setdefault(record.info.principal, PrincipalUsage())
             self.frameworks[record.framework_id] = entry
@@ -236,7 +279,7 @@ class ClusterState:
         assert not entry.tasks
         self.disconnect_framework(entry)
         for task_id in list(entry.unreachable):
-            self.reach(entry, task_id)
+            self.pop_unreachable(entry, task_id)
         del self.frameworks[entry.framework_id]
         _discard(self.frameworks_of, entry.info.principal, entry)
         self.removed[entry.framework_id] = record
@@ -257,7 +300,7 @@ class ClusterState:
 
     # -- tasks
 
-    def enter_task(self, framework: FrameworkEntry, agent: AgentEntry, task: TaskEntry) -> None:
+    def add_task(self, framework: FrameworkEntry, agent: AgentEntry, task: TaskEntry) -> None:
         """Add a task to its framework and agent. Its resources are counted separately, by `hold`."""
         if task.resources == framework.last_resources:
             task.resources = framework.last_resources
@@ -304,7 +347,7 @@ class ClusterState:
         """Apply a valid state transition. Returns True if the task just became terminal or unreachable, which frees its
         resources."""
         task.state = state
-        task.note(now_us, state, reason, message)
+        note(task.history, now_us, state, reason, message)
         self.changes.note(task)
         if task.held and (state in TERMINAL or state is TaskState.UNREACHABLE):
             self.release(task.agent_id, task, task.framework_id)
@@ -330,10 +373,10 @@ class ClusterState:
                 usage.update_bytes -= sum(map(update_bytes, waiting))
         if task.state is TaskState.UNREACHABLE:
             framework.unreachable[task.task_id] = task
-            self.out_of_reach.setdefault(task.agent_id, {})[task] = None
+            self.unreachable_on.setdefault(task.agent_id, {})[task] = None
             self.changes.note(task)
             if len(framework.unreachable) > self.settings.max_completed_tasks_per_framework:
-                self.reach(framework, next(iter(framework.unreachable)))
+                self.pop_unreachable(framework, next(iter(framework.unreachable)))
         else:
             self._complete(framework, task)
 
@@ -391,30 +434,30 @@ class ClusterState:
             if one.completed.maxlen != limit:
                 one.completed = deque(one.completed, limit)
 
-    def reach(self, framework: FrameworkEntry, task_id: TaskId) -> TaskEntry | None:
+    def pop_unreachable(self, framework: FrameworkEntry, task_id: TaskId) -> TaskEntry | None:
         """Remove and return a task's unreachable entry, if any: the task is back with a new entry, or is forgotten."""
         task = framework.unreachable.pop(task_id, None)
         if task is not None:
-            _discard(self.out_of_reach, task.agent_id, task)
+            _discard(self.unreachable_on, task.agent_id, task)
             self.changes.note(task.number)
         return task
 
-    def end_out_of_reach(
+    def end_unreachable(
         self, agent_id: AgentId, state: TaskState, now_us: int, reason: Reason, message: str
     ) -> list[TaskEntry]:
         """Move the agent's unreachable tasks to the terminal `state`, and return them."""
-        tasks = list(self.out_of_reach.get(agent_id, ()))
+        tasks = list(self.unreachable_on.get(agent_id, ()))
         for task in tasks:
             framework = self.frameworks[task.framework_id]
             del framework.unreachable[task.task_id]
-            _discard(self.out_of_reach, agent_id, task)
+            _discard(self.unreachable_on, agent_id, task)
             self.change(task, state, now_us, reason, message)
             self._complete(framework, task)
         return tasks
 
     # -- executors
 
-    def enter_executor(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorEntry) -> None:
+    def add_executor(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorEntry) -> None:
         agent.executors.setdefault(framework, {})[executor.info.executor_id] = executor
         self._executor_agents.setdefault(framework, {})[agent.agent_id] = None
         self.changes.note(("executor", agent.agent_id, framework, executor.info.executor_id))
@@ -424,7 +467,7 @@ class ClusterState:
         if (framework := self.frameworks.get(framework_id)) is not None and framework.usage is not None:
             framework.usage.task_bytes += sign * decoded_bytes(executor.info)
 
-    def is_wanted(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorId) -> bool:
+    def will_restart(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorId) -> bool:
         """Whether an ended executor will be restarted. The agent ends all its tasks before it reports the exit, so any
         remaining tasks were launched since."""
         return any(

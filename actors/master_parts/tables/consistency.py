@@ -25,10 +25,10 @@ def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:
     silent = {agent.agent_id for agent in cluster.agents.values() if not agent.registered}
     if silent != set(cluster.not_reregistered):
         found.append(f"silent agents are {sorted(silent)}, counted {sorted(cluster.not_reregistered)}")
-    out_of_reach = {task for framework in cluster.frameworks.values() for task in framework.unreachable.values()}
-    listed = [task for tasks in cluster.out_of_reach.values() for task in tasks]
-    if len(listed) != len(out_of_reach) or set(listed) != out_of_reach:
-        found.append(f"{len(out_of_reach)} tasks are out of reach, by agent they are {len(listed)}")
+    unreachable_on = {task for framework in cluster.frameworks.values() for task in framework.unreachable.values()}
+    listed = [task for tasks in cluster.unreachable_on.values() for task in tasks]
+    if len(listed) != len(unreachable_on) or set(listed) != unreachable_on:
+        found.append(f"{len(unreachable_on)} tasks are out of reach, by agent they are {len(listed)}")
     for agent_id in cluster.agents.keys() & cluster.inactive_agents.keys():
         found.append(f"agent {agent_id} is both present and absent")
     for framework_id in cluster.frameworks.keys() & cluster.removed.keys():

@@ -19,6 +19,7 @@ from ....protocol.ids import (
     ContainerId,
     ExecutorId,
     FrameworkId,
+    OperationId,
     Principal,
     Role,
     TaskId,
@@ -26,10 +27,10 @@ from ....protocol.ids import (
     UpdateId,
 )
 from ....protocol.messages.agents import UpdateAccess
-from ....protocol.messages.capabilities import OPERATIONS_CAPABILITY
-from ....protocol.messages.hosts import Drain
+from ....protocol.messages.hosts import Cordon, Drain
+from ....protocol.messages.jobs import Job
 from ....protocol.messages.progress import Progress
-from ....protocol.messages.registry import AgentRecord, FrameworkRecord
+from ....protocol.messages.registry import FrameworkRecord
 from ....protocol.messages.values import (
     AgentInfo,
     Condition,
@@ -47,7 +48,7 @@ from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
 from ...actor import Context
 from ...reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
-from ...task_history import Change, brief, note, with_killer
+from ...task_history import Change, brief, with_killer
 
 MAX_REFUSALS = 100
 """Refused launches remembered for a framework; the oldest is forgotten."""
@@ -57,6 +58,8 @@ MAX_WHY = 200
 """Limit on the characters of a decline reason."""
 MAX_SMALL_BYTES = 4_096
 """A task with more `size_bytes` loses its labels and texts when the leader forgets it."""
+
+Refusal = tuple[int, AgentId, TaskId, str]
 
 
 class PrincipalUsage(msgspec.Struct, eq=False):
@@ -92,77 +95,51 @@ def update_bytes(status: Status) -> int:
     return 6 * OBJECT_BYTES + len(status.data) + text_bytes(status.message) + labels_bytes
 
 
-class TaskEntry:
-    """The master's view of a task, built from its launch or its agent's report (`told`). Only `ClusterState` changes
-    it."""
+class TaskEntry(msgspec.Struct, eq=False):
+    """The master's view of a task. Only `ClusterState` changes it."""
 
-    __slots__ = (
-        "acknowledged",
-        "agent_id",
-        "asked_us",
-        "container_id",
-        "executor_id",
-        "forwarded",
-        "framework_id",
-        "healthy",
-        "held",
-        "history",
-        "killed_by",
-        "number",
-        "queue",
-        "reported",
-        "resources",
-        "role",
-        "size_bytes",
-        "state",
-        "summary",
-        "task_id",
-        "waiting",
-    )
+    number: int
+    framework_id: FrameworkId
+    task_id: TaskId
+    agent_id: AgentId
+    role: Role
+    resources: Resources
+    executor_id: ExecutorId
+    summary: TaskSummary
+    #: the newest state known
+    state: TaskState
+    #: the state last sent to the framework
+    forwarded: TaskState
+    #: (when, state, reason, message), oldest first
+    history: list[Change]
+    container_id: ContainerId = ContainerId("")
+    #: reliable updates that the framework has not acknowledged yet, oldest first
+    waiting: list[Status] = []
+    #: the newest acknowledged update
+    acknowledged: UpdateId = UpdateId("")
+    #: the newest update summarized in the agent's registration; `history` has it and all earlier ones
+    reported: UpdateId = UpdateId("")
+    #: whether its resources are counted in its agent's `used`
+    held: bool = False
+    #: the tasks that get its resources next (`Task.queued`); until then their own `resources` are empty
+    queue: tuple[TaskEntry, ...] = ()
+    #: the result of its last health check
+    healthy: bool | None = None
+    #: the principal that requested the kill, unless the framework did
+    killed_by: Principal = Principal("")
+    #: when the task was last reconciled with its agent
+    asked_us: int = 0
+    #: for a client's task: the memory of its labels, ports and texts
+    size_bytes: int = 0
 
-    def __init__(
-        self,
-        number: int,
-        framework_id: FrameworkId,
-        agent_id: AgentId,
-        role: Role,
-        told: Task | TaskReport,
-        now_us: int,
-        state: TaskState = TaskState.STAGING,
-    ) -> None:
-        self.number = number
-        self.framework_id = framework_id
-        self.task_id = told.task_id
-        self.agent_id = agent_id
-        self.role = role
-        self.resources = told.resources
-        self.executor_id = told.executor_id
-        self.container_id = ContainerId("")
-        self.summary = TaskSummary.of(told)
-        #: the newest state known
-        self.state = state
-        #: the state last sent to the framework
-        self.forwarded = state
-        #: reliable updates that the framework has not acknowledged yet, oldest first
-        self.waiting: list[Status] = []
-        #: the newest acknowledged update
-        self.acknowledged = UpdateId("")
-        #: the newest update summarized in the agent's registration; `history` has it and all earlier ones
-        self.reported = UpdateId("")
-        #: whether its resources are counted in its agent's `used`
-        self.held = False
-        #: the tasks that get its resources next (`Task.queued`); until then their own `resources` are empty
-        self.queue: tuple[TaskEntry, ...] = ()
-        #: the result of its last health check
-        self.healthy: bool | None = None
-        #: the principal that requested the kill, unless the framework did
-        self.killed_by = Principal("")
-        #: when the task was last reconciled with its agent
-        self.asked_us = 0
-        #: for a client's task: the memory of its labels, ports and texts
-        self.size_bytes = 0
-        #: (when, state, reason, message), oldest first
-        self.history: list[Change] = [(now_us, state, "", "")]
+    @classmethod
+    def of(
+        cls, number: int, framework: FrameworkId, agent: AgentId, role: Role, told: Task | TaskReport, now_us: int
+    ) -> TaskEntry:
+        """Return the entry for a launch, or for an agent's report."""
+        state = TaskState.STAGING if isinstance(told, Task) else told.state
+        described = told.resources, told.executor_id, TaskSummary.of(told)
+        return cls(number, framework, told.task_id, agent, role, *described, state, state, [(now_us, state, "", "")])
 
     @property
     def is_live(self) -> bool:
@@ -195,111 +172,71 @@ class TaskEntry:
             self.summary, self.history, self.size_bytes = TaskSummary(self.summary.name), list(brief(self.history)), 0
             self.resources = Resources(tuple(one for one in self.resources if one.scalar))
 
-    def note(self, now_us: int, state: TaskState, reason: str, message: str) -> None:
-        """Remember a change."""
-        note(self.history, now_us, state, reason, message)
 
-
-class ExecutorEntry:
+class ExecutorEntry(msgspec.Struct, eq=False):
     """A custom executor that runs, or is about to, on one agent."""
 
-    __slots__ = ("container_id", "held", "info", "preempted_until_us", "role", "seen")
-
-    def __init__(self, info: ExecutorInfo, role: Role, container_id: ContainerId = ContainerId("")) -> None:  # noqa: B008
-        self.info = info
-        self.role = role
-        self.container_id = container_id
-        self.held = False
-        #: whether the agent has reported the executor or one of its tasks
-        self.seen = False
-        #: until then it gets no task, because that would start it again
-        self.preempted_until_us = 0
+    info: ExecutorInfo
+    role: Role
+    container_id: ContainerId = ContainerId("")
+    held: bool = False
+    #: whether the agent has reported the executor or one of its tasks
+    seen: bool = False
+    #: until then it gets no task, because that would start it again
+    preempted_until_us: int = 0
 
 
-class AgentEntry:
+class AgentEntry(msgspec.Struct, eq=False):
     """An admitted agent. `registered`: it has reported its tasks in this term. `connected`: it is reachable."""
 
-    __slots__ = (
-        "access_digest",
-        "address",
-        "agent_id",
-        "answers",
-        "attempt",
-        "challenge",
-        "conditions",
-        "connected",
-        "cordon",
-        "disconnected_us",
-        "down",
-        "drained",
-        "executors",
-        "info",
-        "kills",
-        "ledger",
-        "number",
-        "quarantine",
-        "registered",
-        "registered_us",
-        "registration",
-        "reports",
-        "reregistered_us",
-        "returns",
-        "revocable",
-        "shift_us",
-        "tasks",
-        "unavailability",
-        "unconfirmed_missing",
-        "used",
-    )
-
-    def __init__(self, number: int, record: AgentRecord) -> None:
-        self.number = number
-        self.agent_id = record.agent_id
-        self.info: AgentInfo = record.info
-        self.registration = record.registration
-        self.address = Address("")
-        self.registered = False
-        #: times of its first registration and latest re-registration with this leader; 0: never
-        self.registered_us = self.reregistered_us = 0
-        self.connected = False
-        #: when it last lost its connection to this leader; 0: never
-        self.disconnected_us = 0
-        #: it was unreachable: frameworks must be notified of each task that is back
-        self.returns = False
-        self.tasks: dict[TaskEntry, None] = {}
-        self.executors: dict[FrameworkId, dict[ExecutorId, ExecutorEntry]] = {}
-        #: (framework, role) -> what its tasks and executors hold here
-        self.used: dict[tuple[FrameworkId, Role], Resources] = {}
-        #: (framework, task) -> grace: kills to repeat when it registers again
-        self.kills: dict[tuple[FrameworkId, TaskId], int] = {}
-        #: another process claims this registration: (its address, since when, whether this agent answered a ping since)
-        self.access_digest = ""
-        """Identifies the access table that the agent has, or was sent last."""
-        self.challenge: tuple[Address, int, bool] | None = None
-        #: tasks that the agent came back without, until it confirms that they are missing
-        self.unconfirmed_missing: dict[tuple[FrameworkId, TaskId], None] = {}
-        #: offset that converts the agent's timestamps to our clock
-        self.shift_us = 0
-        #: its unsolicited reports of ended tasks are complete up to this number
-        self.reports = 0
-        #: the problems that it last reported
-        self.conditions: tuple[Condition, ...] = ()
-        #: set by the leader while the host is quarantined for failing every task
-        self.quarantine: Condition | None = None
-        #: what it can lend to revocable tasks, including what they hold
-        self.revocable = Resources()
-        self.cordon = record.cordon
-        #: its machine's planned maintenance, and whether the machine is down
-        self.unavailability: Unavailability | None = None
-        self.down = False
-        #: whether a drain has found it empty
-        self.drained = False
-        #: framework -> (its answer to the inverse offer, when)
-        self.answers: dict[FrameworkId, tuple[str, int]] = {}
-        #: its reservations, volumes and operations; None before the first operation
-        self.ledger: Ledger | None = None
-        #: the `attempt` of the registration that the ledger is based on
-        self.attempt = 0
+    number: int
+    agent_id: AgentId
+    info: AgentInfo
+    registration: str
+    cordon: Cordon | None = None
+    address: Address = Address("")
+    registered: bool = False
+    #: times of its first registration and latest re-registration with this leader; 0: never
+    registered_us: int = 0
+    reregistered_us: int = 0
+    connected: bool = False
+    #: when it last lost its connection to this leader; 0: never
+    disconnected_us: int = 0
+    #: it was unreachable: frameworks must be notified of each task that is back
+    returns: bool = False
+    tasks: dict[TaskEntry, None] = {}
+    executors: dict[FrameworkId, dict[ExecutorId, ExecutorEntry]] = {}
+    #: (framework, role) -> what its tasks and executors hold here
+    used: dict[tuple[FrameworkId, Role], Resources] = {}
+    #: (framework, task) -> grace: kills to repeat when it registers again
+    kills: dict[tuple[FrameworkId, TaskId], int] = {}
+    #: identifies the access table that the agent has, or was sent last
+    access_digest: str = ""
+    #: another process claims this registration: (its address, since when, whether this agent answered a ping since)
+    challenge: tuple[Address, int, bool] | None = None
+    #: tasks that the agent came back without, until it confirms that they are missing
+    unconfirmed_missing: dict[tuple[FrameworkId, TaskId], None] = {}
+    #: offset that converts the agent's timestamps to our clock
+    shift_us: int = 0
+    #: its unsolicited reports of ended tasks are complete up to this number
+    reports: int = 0
+    #: the problems that it last reported
+    conditions: tuple[Condition, ...] = ()
+    #: set by the leader while the host is quarantined for failing every task
+    quarantine: Condition | None = None
+    #: what it can lend to revocable tasks, including what they hold
+    revocable: Resources = Resources()
+    #: its machine's planned maintenance, and whether the machine is down
+    unavailability: Unavailability | None = None
+    down: bool = False
+    #: whether a drain has found it empty
+    drained: bool = False
+    #: framework -> (its answer to the inverse offer, when)
+    answers: dict[FrameworkId, tuple[str, int]] = {}
+    #: its reservations, volumes and operations; None before the first operation
+    ledger: Ledger | None = None
+    #: the `attempt` of the registration that the ledger is based on
+    attempt: int = 0
 
     @property
     def total(self) -> Resources:
@@ -308,8 +245,6 @@ class AgentEntry:
 
     def recorded_volumes(self) -> tuple[tuple[str, str], ...] | None:
         """The value of AgentRecord.volumes: None if the agent has not reported to this leader, or has too many."""
-        if OPERATIONS_CAPABILITY not in self.info.capabilities:
-            return ()
         volumes = tuple((entry.role, entry.volume_id) for entry in self.total.volumes())
         return volumes if self.registered and len(volumes) <= MAX_RECORDED_VOLUMES else None
 
@@ -364,89 +299,62 @@ class AgentEntry:
             ctx.send(self.address, UpdateAccess(term, access.agent_table))
 
 
-class FrameworkEntry:
+class FrameworkEntry(msgspec.Struct, eq=False):
     """An admitted framework, connected or not."""
 
-    __slots__ = (
-        "address",
-        "admitted_us",
-        "attempt",
-        "completed",
-        "connected",
-        "deadline_us",
-        "declines",
-        "demands",
-        "driver",
-        "extra_demand_bytes",
-        "faults_since_us",
-        "first_report",
-        "framework_id",
-        "incarnation",
-        "info",
-        "job",
-        "last_resources",
-        "lost_roles",
-        "number",
-        "operation_id",
-        "progress",
-        "recorded_deadline_us",
-        "refusals",
-        "registered_us",
-        "reregistered_us",
-        "scheduler",
-        "scheduler_problem",
-        "suppressed",
-        "tasks",
-        "unreachable",
-        "unregistered_us",
-        "usage",
-    )
+    number: int
+    framework_id: FrameworkId
+    operation_id: OperationId
+    info: FrameworkInfo
+    admitted_us: int
+    job: Job | None
+    completed: deque[TaskEntry]
+    #: failover deadline: the framework is removed if it is still disconnected then
+    deadline_us: int
+    #: the deadline stored in the registry
+    recorded_deadline_us: int
+    address: Address = Address("")
+    connected: bool = False
+    #: times of its first and latest repeated subscription with this leader, and of its removal; 0: never
+    registered_us: int = 0
+    reregistered_us: int = 0
+    unregistered_us: int = 0
+    #: the incarnation number reported by the newest process that subscribed
+    incarnation: int = 0
+    #: the attempt number of the last Subscribe that was answered
+    attempt: int = 0
+    #: the pid of the native driver that subscribed last; empty for any other scheduler
+    driver: str = ""
+    suppressed: tuple[Role, ...] = ()
+    #: those of its roles that its owner may no longer use
+    lost_roles: frozenset[Role] = frozenset()
+    tasks: dict[TaskId, TaskEntry] = {}
+    #: the resources of its newest task; equal tasks share this object to save memory
+    last_resources: Resources = Resources()
+    unreachable: dict[TaskId, TaskEntry] = {}
+    #: (when, agent, task, text) of launches that were refused
+    refusals: deque[Refusal] = msgspec.field(default_factory=lambda: deque(maxlen=MAX_REFUSALS))
+    #: agent -> the reason for declining its last offer, if one was given
+    declines: dict[AgentId, str] = {}
+    #: its last declared demand, for `why`
+    demands: tuple[Demand, ...] = ()
+    #: what they count towards their team's bound (sharing/principal_limits.py)
+    extra_demand_bytes: int = 0
+    #: shared by its owner's frameworks; None if the owner has the cluster's key, and so no limits
+    usage: PrincipalUsage | None = None
+    #: for a job: the address of its assigned scheduler, and why the previous scheduler ended
+    scheduler: Address = Address("")
+    scheduler_problem: str = ""
+    #: for a job: its scheduler's latest report, and since when each kind of fault in it has lasted
+    progress: Progress | None = None
+    faults_since_us: dict[str, int] = {}
+    first_report: tuple[int, int] = (0, 0)
 
-    def __init__(self, number: int, record: FrameworkRecord, max_completed: int) -> None:
-        self.number = number
-        self.framework_id = record.framework_id
-        self.operation_id = record.operation_id
-        self.info: FrameworkInfo = record.info
-        self.admitted_us = record.since_us
-        self.address = Address("")
-        self.connected = False
-        #: times of its first and latest repeated subscription with this leader, and of its removal; 0: never
-        self.registered_us = self.reregistered_us = self.unregistered_us = 0
-        #: failover deadline: the framework is removed if it is still disconnected then
-        self.deadline_us = record.deadline_us
-        #: the deadline stored in the registry
-        self.recorded_deadline_us = record.deadline_us
-        #: the incarnation number reported by the newest process that subscribed
-        self.incarnation = 0
-        #: the attempt number of the last Subscribe that was answered
-        self.attempt = 0
-        #: the pid of the native driver that subscribed last; empty for any other scheduler
-        self.driver = ""
-        self.suppressed: tuple[Role, ...] = ()
-        #: those of its roles that its owner may no longer use
-        self.lost_roles: frozenset[Role] = frozenset()
-        self.tasks: dict[TaskId, TaskEntry] = {}
-        #: the resources of its newest task; equal tasks share this object to save memory
-        self.last_resources = Resources()
-        self.unreachable: dict[TaskId, TaskEntry] = {}
-        self.completed: deque[TaskEntry] = deque(maxlen=max_completed)
-        #: (when, agent, task, text) of launches that were refused
-        self.refusals: deque[tuple[int, AgentId, TaskId, str]] = deque(maxlen=MAX_REFUSALS)
-        #: agent -> the reason for declining its last offer, if one was given
-        self.declines: dict[AgentId, str] = {}
-        #: its last declared demand, for `why`
-        self.demands: tuple[Demand, ...] = ()
-        #: what they count towards their team's bound (sharing/principal_limits.py)
-        self.extra_demand_bytes = 0
-        #: shared by its owner's frameworks; None if the owner has the cluster's key, and so no limits
-        self.usage: PrincipalUsage | None = None
-        self.job = record.job
-        #: for a job: the address of its assigned scheduler, and why the previous scheduler ended
-        self.scheduler, self.scheduler_problem = Address(""), ""
-        #: for a job: its scheduler's latest report, and since when each kind of fault in it has lasted
-        self.progress: Progress | None = None
-        self.faults_since_us: dict[str, int] = {}
-        self.first_report: tuple[int, int] = (0, 0)
+    @classmethod
+    def of(cls, number: int, record: FrameworkRecord, max_completed: int) -> FrameworkEntry:
+        """Return the entry for a record of the registry."""
+        stored = record.framework_id, record.operation_id, record.info, record.since_us, record.job
+        return cls(number, *stored, deque(maxlen=max_completed), record.deadline_us, record.deadline_us)
 
     def shrink(self) -> None:
         """Free all but the name and the owner. A host's streak of failures can outlive the leader's memory of it."""

@@ -13,7 +13,7 @@ import msgspec
 from ....protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
 from ....protocol.messages.values import AgentInfo, Offer, Unavailability
 from ....protocol.resources.bundle import Resources
-from ....protocol.validation.task_queue import max_queued
+from ....protocol.validation.task_queue import MAX_QUEUED
 from ...allocator.interface import Allocation
 from ..change_feed.change_log import ChangeLog
 
@@ -86,7 +86,7 @@ class OfferTable:
             agent.http_port,
             unavailability,
             shared_volumes=shared_volumes,
-            max_queued=max_queued(agent),
+            max_queued=MAX_QUEUED,
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us, is_accepted)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None
@@ -143,6 +143,10 @@ class OfferTable:
 
     def of_agent(self, agent: AgentId) -> list[OfferId]:
         return list(self._of_agent.get(agent, ()))
+
+    def on_agent(self, agent: AgentId) -> list[Outstanding]:
+        """Return the agent's offers; `of_agent` returns their ids."""
+        return [self._all[offer] for offer in self._of_agent.get(agent, ())]
 
     def expired(self, now_us: int, at_most: int) -> list[OfferId]:
         """The oldest offers that have timed out."""

@@ -1,10 +1,15 @@
-"""The tables and helpers that all parts of a leader's term share."""
+"""What all parts of a leader's term share: its constants, its tables, and the refusals that it sends."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 
+import msgspec
+
+from ....protocol.ids import Address, ClusterId, MasterId, OperationId, Term
 from ....protocol.messages.base import Message
+from ....protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
+from ....protocol.ownership import TRUSTED
 from ...actor import Context
 from ...allocator.interface import Allocator
 from ...allocator.offer_backoff import OfferBackoff
@@ -12,16 +17,55 @@ from ...settings import MasterSettings
 from ..change_feed.change_log import ChangeLog
 from ..inspection.event_journal import EventJournal
 from ..membership.failure_detector import FailureDetector
-from ..reconciliation import Backlog
-from ..replies import Replies
 from ..timers import Timers
 from .cluster_state import ClusterState
 from .offer_table import OfferTable
-from .term_facts import TermFacts
+
+
+class Replies:
+    """Sends refusals, and tracks the last known leader."""
+
+    def __init__(self) -> None:
+        self.leader = Address("")
+        self.term = Term(0)
+        """The leader's term."""
+
+    def refuse(self, ctx: Context, to: Address, about: Message, reason: str, text: str, fatal: bool = False) -> None:
+        """Send a refusal of the message `about`."""
+        elsewhere = reason in ASK_ELSEWHERE or reason == OTHER_TERM
+        leader, term = (self.leader, self.term) if elsewhere else (Address(""), Term(0))
+        operation_id = getattr(about, "operation_id", OperationId(""))
+        ctx.send(to, Refused(reason, text, fatal, leader, operation_id, type(about).__name__, term))
+
+    def key_holder(self, ctx: Context, sender: Address, message: Message) -> Address | None:
+        """Return the sender if it holds the cluster key; otherwise send a refusal."""
+        if ctx.principal in TRUSTED:
+            return sender
+        text = f"{type(message).__name__} needs the cluster's key; '{ctx.principal}' holds another"
+        ctx.warn("unauthorized", sender=sender, principal=ctx.principal, about=type(message).__name__)
+        self.refuse(ctx, sender, message, "unauthorized", text, fatal=True)
+        return None
+
+
+class TermFacts(msgspec.Struct, frozen=True):
+    """The constants of one term."""
+
+    number: Term
+    cluster_id: ClusterId
+    master_id: MasterId
+    """Chosen randomly when the term begins; the prefix of offer and proposal ids."""
+    id_key: bytes
+    """The key from which the random parts of ids are derived."""
+    ahead_us: int = 0
+    """How far our clock is ahead of the last leader's."""
+    since_us: int = 0
+    """When the term began, by our clock."""
+    keeps_history: bool = False
+    """Whether the master's process has a history port."""
 
 
 class TermTables:
-    """The shared tables, initially empty. Each part selects the ones that it uses in its constructor."""
+    """The shared tables, initially empty."""
 
     def __init__(self, settings: MasterSettings, term: TermFacts, allocator: Allocator, replies: Replies) -> None:
         self.settings = settings
@@ -35,8 +79,6 @@ class TermTables:
         self.cluster = ClusterState(settings, allocator, self.changes)
         self.outstanding = OfferTable(settings.offer_timeout_ms * 1_000, term.master_id, self.changes)
         self.backoff = OfferBackoff()
-        self.backlog = Backlog(self.cluster.access)
-        """Reconciliation requests, which are answered in portions."""
         self.liveness = FailureDetector(settings.max_missed_pings)
         self.journal = EventJournal(term.number, self.cluster, self.timers)
 
@@ -45,3 +87,19 @@ class TermTables:
         self.outstanding.set_timeout(settings.offer_timeout_ms * 1_000)
         self.liveness.max_missed = settings.max_missed_pings
         self.cluster.resize_rings()
+
+
+class TermPart:
+    """The base of the leader's parts, with the shared tables as attributes."""
+
+    def __init__(self, tables: TermTables) -> None:
+        self.settings = tables.settings
+        self.term = tables.term
+        self.cluster = tables.cluster
+        self.allocator = tables.allocator
+        self.outstanding = tables.outstanding
+        self.backoff = tables.backoff
+        self.liveness = tables.liveness
+        self.journal = tables.journal
+        self.timers = tables.timers
+        self.replies = tables.replies

@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from ....actors.reservations import plans
-from ....actors.reservations.selection import select
+from ....actors.reservations.plans import select
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.operations import ChangeResources
 from ....protocol.resources import operations

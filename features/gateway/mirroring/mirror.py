@@ -13,7 +13,7 @@ from copy import copy
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.access.client_changes import restricted_agent
+from ....actors.access.visibility import restricted_agent
 from ....protocol.access import Access
 from ....protocol.ids import OperationId, Term
 from ....protocol.messages.access import AccessTable

@@ -7,8 +7,7 @@ import msgspec
 from ....actors.actor import Context, handles
 from ....actors.composition import after_commit
 from ....actors.master_parts.leader_term import LeaderTerm
-from ....actors.master_parts.proposals import Operation, Request
-from ....actors.master_parts.registry_client import request_of
+from ....actors.master_parts.registry_client import Operation, Request, request_of
 from ....protocol.ids import Address, Principal
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
 from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from ....actors.access.client_changes import restricted_agent
+from ....actors.access.visibility import restricted_agent
 from ....actors.actor import SECOND_US, Context
 from ....actors.composition import timer
 from ....protocol.messages.http import HttpChunks, HttpResponse

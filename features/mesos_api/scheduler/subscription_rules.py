@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from ....actors.patterns import matcher
+from ....actors.constraints import matcher
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Principal, id_error, role_error
 from ....protocol.messages.bounds import MAX_FEW

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors import agent
 from mesos_actor.actors.agent_parts import check_results
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.update_streams import WINDOW
@@ -129,12 +128,6 @@ def test_an_invalid_check_is_refused(change: dict[str, Any], text: str) -> None:
     (status,) = Checked(health_check=replace(EVERY_SECOND, **change)).statuses
 
     assert (status.state, text in status.message) == ("ERROR", True)
-
-
-def test_an_older_agent_gets_no_task_with_checks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agent, "AGENT_CAPABILITIES", ())
-
-    assert "upgrade it" in Checked(check=EVERY_SECOND).statuses[0].message
 
 
 @pytest.mark.parametrize("state", [CheckState(has_passed=True), CheckState(fatal_failure="too soon")])

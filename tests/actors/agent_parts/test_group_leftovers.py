@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.values import Command, GroupVolume, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.actors.agent_parts.test_disk_pressure import FULL
 from tests.actors.test_agent import M1, Bench, bench, command, only, run
-from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.cluster.test_competing_teams import among_teams
 
 __all__ = ["bench"]
 

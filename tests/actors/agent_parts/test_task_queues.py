@@ -10,7 +10,6 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors import agent
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts import status_updates
 from mesos_actor.actors.agent_parts.task_queues import TaskQueues
@@ -33,7 +32,7 @@ from mesos_actor.testing import Run
 from tests.actors.allocator.test_quota_book import quota
 from tests.features.mesos_api.agent.http_scene import Owner, on_executor
 from tests.simulation.checks.test_sharing import outcome, set_quotas, submit
-from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.cluster.test_competing_teams import among_teams
 
 WHOLE = Resources.of(cpus=1, mem=64)
 SHORT = "sleep 0.01"
@@ -138,10 +137,8 @@ def test_the_second_task_takes_the_place_of_an_invalid_first() -> None:
     assert ends(*begun([replace(first, kill_grace_ms=-1), *others])) == ["ERROR", "FINISHED", "FINISHED"]
 
 
-def test_too_long_a_queue_and_an_older_agent_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_long_a_queue_is_refused() -> None:
     assert Counter(ends(*begun(queue(*["true"] * (MAX_QUEUED + 2))))) == {"FINISHED": MAX_QUEUED + 1, "ERROR": 1}
-    monkeypatch.setattr(agent, "AGENT_CAPABILITIES", ())
-    assert ends(*begun(queue(SHORT, SHORT))) == ["FINISHED", "ERROR"]
 
 
 def test_a_task_that_the_agent_refuses_ends_its_queue() -> None:
@@ -234,9 +231,8 @@ def test_a_group_with_a_queued_task_is_refused_whole() -> None:
 def test_a_persistent_volume_among_the_resources_is_refused_like_a_mount() -> None:
     disk = Resources((Resource("disk", 1_000, role="db", details=Details(PersistentVolume("data"), size_milli=1_000)),))
     first, second = (replace(task, resources=WHOLE + disk) for task in queue(SHORT, SHORT))
-    (host,) = begun(queue(SHORT))[0].leader.cluster.agents.values()
 
-    assert "persistent volumes" in str(queue_error(second, first, 0, host.info))
+    assert "persistent volumes" in str(queue_error(second, first, 0))
 
 
 def test_a_dropped_queue_adds_no_events_beside_the_failure_that_caused_it() -> None:

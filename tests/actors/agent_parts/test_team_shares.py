@@ -24,7 +24,7 @@ from mesos_actor.testing import SimCluster
 from tests.actors.agent_parts.test_tenants import SERVICE
 from tests.features.jobs.job_cluster import submit
 from tests.features.mesos_api.agent.http_scene import Owner
-from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.cluster.test_competing_teams import among_teams
 
 SMALL = Resources.of(cpus=0.1, mem=32)
 

@@ -29,8 +29,8 @@ def test_one_silent_framework_puts_its_untried_fellows_in_doubt_and_nobody_else(
     backoff = silent()
     backoff.joined(A, ALICE)
 
-    assert not any(backoff.may_have(framework, BOB) for framework in CROWD)
-    assert backoff.may_have(A, ALICE)
+    assert not any(backoff.is_eligible(framework, BOB) for framework in CROWD)
+    assert backoff.is_eligible(A, ALICE)
 
 
 def test_whoever_has_answered_before_is_not_in_doubt() -> None:
@@ -39,7 +39,7 @@ def test_whoever_has_answered_before_is_not_in_doubt() -> None:
 
     backoff.lapsed(CROWD[0], BOB, CROWD, 0)
 
-    assert backoff.may_have(CROWD[1], BOB)
+    assert backoff.is_eligible(CROWD[1], BOB)
 
 
 def test_those_in_doubt_take_turns_ever_more_slowly_while_none_answers() -> None:
@@ -50,7 +50,7 @@ def test_those_in_doubt_take_turns_ever_more_slowly_while_none_answers() -> None
         now_us = backoff.next_us()
         assert now_us is not None
         (turn,) = backoff.due(now_us)
-        assert backoff.may_have(turn, BOB) and backoff.is_backed_off(turn, BOB)
+        assert backoff.is_eligible(turn, BOB) and backoff.is_backed_off(turn, BOB)
         times.append(now_us)
         backoff.lapsed(turn, BOB, CROWD, now_us)
 
@@ -104,7 +104,7 @@ def test_who_gives_everything_back_at_once_is_served_later_and_later_until_it_us
     rests = []
     for _ in range(12):
         assert backoff.returned(A, 0)
-        assert not backoff.may_have(A, BOB)
+        assert not backoff.is_eligible(A, BOB)
         next_us = backoff.next_us()
         assert next_us is not None
         rests.append(next_us)
@@ -118,7 +118,7 @@ def test_who_gives_everything_back_at_once_is_served_later_and_later_until_it_us
 
 def test_frameworks_that_want_no_offers_do_not_block_the_others() -> None:
     backoff = silent()
-    while not backoff.may_have(CROWD[0], BOB):
+    while not backoff.is_eligible(CROWD[0], BOB):
         now_us = backoff.next_us()
         assert now_us is not None and now_us <= 2 * FIRST_PAUSE_US
         backoff.due(now_us, has_offer=lambda _: False)

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from mesos_actor.actors.allocator import run
-from mesos_actor.actors.allocator.claims import Claim
+from mesos_actor.actors.allocator.agent_pool import Claim
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.interface import Allocation
 from mesos_actor.actors.sharing.consumption import consumption

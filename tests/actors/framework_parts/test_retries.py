@@ -8,8 +8,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.framework_parts.requests import ANSWER_LIMIT_US
-from mesos_actor.actors.framework_parts.role_requests import CHANGE_REPEAT_US
-from mesos_actor.actors.framework_parts.subscription import HEARTBEAT_US
+from mesos_actor.actors.framework_parts.subscription import CHANGE_REPEAT_US, HEARTBEAT_US
 from mesos_actor.actors.framework_parts.tracked_tasks import KILL_REPEAT_US, SILENCE_US
 from mesos_actor.protocol.ids import Address, ClusterId, ContainerId, OperationId, Role, TaskId, Term, UpdateId
 from mesos_actor.protocol.messages.containers import FileData

@@ -12,7 +12,6 @@ from mesos_actor.actors.master_parts.membership.agent_failures import GONE
 from mesos_actor.actors.master_parts.membership.failure_detector import FailureDetector
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
-from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,
     KillTask,
@@ -22,7 +21,6 @@ from mesos_actor.protocol.messages.agents import (
     Registered,
     RunTasks,
     ShutdownAgent,
-    ShutdownExecutor,
     ShutdownFramework,
 )
 from mesos_actor.protocol.messages.clients import MarkAgentGone
@@ -42,7 +40,6 @@ from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.protocol.validation.rules import MAX_DURATION_MS
 from tests.actors.master_world import FOUR, ONE, World, report, task
-from tests.protocol.test_access import rule
 
 F, A = "peer:f/framework", "tcp://a:1/agent"
 QUICK = MasterSettings(ping_interval_ms=1_000, max_missed_pings=3, reregister_window_ms=10_000)
@@ -344,7 +341,7 @@ def test_a_task_that_does_not_come_back_with_its_agent_is_asked_for_and_its_id_i
 
     assert ((framework, "t"),) == world.one(A, Registered).missing_tasks
     entry = world.master.cluster.frameworks[framework]
-    assert (dict(entry.unreachable), world.master.cluster.out_of_reach) == ({}, {})
+    assert (dict(entry.unreachable), world.master.cluster.unreachable_on) == ({}, {})
     assert [task.state for task in entry.completed] == [TaskState.DROPPED]
     offers = world.offers()
     world.update(framework, agent_id, TaskState.DROPPED)
@@ -358,11 +355,11 @@ def test_tasks_out_of_reach_go_with_their_framework() -> None:
     world = World(QUICK)
     framework, agent_id = world.run()
     world.advance(4_100)
-    assert list(world.master.cluster.out_of_reach) == [agent_id]
+    assert list(world.master.cluster.unreachable_on) == [agent_id]
 
     world.deliver(F, Teardown(framework))
 
-    assert world.master.cluster.out_of_reach == {}
+    assert world.master.cluster.unreachable_on == {}
 
 
 def test_a_task_the_agent_does_not_name_is_asked_for_and_keeps_its_resources() -> None:
@@ -480,19 +477,6 @@ def test_a_task_whose_id_runs_elsewhere_by_now_is_killed_and_its_news_silenced()
     world.update(framework, old, TaskState.KILLED)
     assert world.one(A, AcknowledgeUpdate).update_id == "t.c:0"
     assert world.updates() == []
-
-
-@pytest.mark.parametrize("teams", [("lab",), ("lab", "ads")])
-def test_among_teams_the_executor_of_a_task_that_runs_elsewhere_is_killed(teams: tuple[str, ...]) -> None:
-    world = World()
-    old = world.agent("a")
-    world.deliver(F, ChangeAccess(OperationId("o"), tuple(rule(team, roles=team) for team in teams)))
-    world.lose_link("tcp://a:1")
-    framework, _ = world.run(agent="b")
-
-    world.agent(agent_id=old, tasks=[report(framework, executor_id=ExecutorId("e"))])
-
-    assert [one.preempt for one in world.take(A, ShutdownExecutor)] == [True] * (len(teams) - 1)
 
 
 def test_a_port_that_an_agent_reports_for_two_tasks_is_freed_once(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts import portions as master_portions
-from mesos_actor.actors.master_parts import postponed
+from mesos_actor.actors.master_parts import sessions as postponed
 from mesos_actor.actors.master_parts.launches import TASKS_PER_TURN
 from mesos_actor.actors.master_parts.offers import DECLINES_PER_TURN
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, TaskId

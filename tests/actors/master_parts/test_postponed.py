@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.master_parts.postponed import Postponed
+from mesos_actor.actors.master_parts.sessions import Postponed
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OfferId, Principal, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import Accept, Decline, Reconcile

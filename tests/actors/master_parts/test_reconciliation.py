@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts import reconciliation as reconcile
 from mesos_actor.actors.master_parts.membership.failure_detector import FailureDetector
-from mesos_actor.actors.master_parts.postponed import Postponed
-from mesos_actor.actors.master_parts.proposals import MAX_REQUESTS, Pending, Request
 from mesos_actor.actors.master_parts.reconciliation import Backlog
+from mesos_actor.actors.master_parts.registry_client import MAX_REQUESTS, Pending, Request
+from mesos_actor.actors.master_parts.sessions import Postponed
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from mesos_actor.actors.task_history import MAX_HISTORY
+from mesos_actor.actors.task_history import MAX_HISTORY, note
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
@@ -32,7 +32,7 @@ def worlds(*names: str) -> tuple[World, list[FrameworkEntry]]:
 
 def give(framework: FrameworkEntry, count: int) -> None:
     for n in range(count):
-        entry = TaskEntry(n, framework.framework_id, AgentId("a"), Role("*"), Task(TaskId(f"t{n}"), ONE), 0)
+        entry = TaskEntry.of(n, framework.framework_id, AgentId("a"), Role("*"), Task(TaskId(f"t{n}"), ONE), 0)
         framework.tasks[entry.task_id] = entry
 
 
@@ -126,10 +126,10 @@ def test_only_so_many_questions_wait(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_history_keeps_its_beginning_and_its_end() -> None:
-    entry = TaskEntry(0, FrameworkId("f"), AgentId("a"), Role("*"), Task(TaskId("t"), ONE), 0)
+    entry = TaskEntry.of(0, FrameworkId("f"), AgentId("a"), Role("*"), Task(TaskId("t"), ONE), 0)
 
     for n in range(100):
-        entry.note(n, TaskState.RUNNING, "", "x" * 1_000)
+        note(entry.history, n, TaskState.RUNNING, "", "x" * 1_000)
 
     assert (
         len(entry.history),

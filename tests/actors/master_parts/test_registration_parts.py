@@ -10,7 +10,8 @@ import pytest
 from mesos_actor.actors.agent_parts import registration
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, executor_task
-from mesos_actor.actors.master_parts.membership import agents, registration_parts
+from mesos_actor.actors.master_parts.membership import agents
+from mesos_actor.actors.master_parts.membership import agents as registration_parts
 from mesos_actor.protocol.messages.agents import (
     Ping,
     RegisterAgent,

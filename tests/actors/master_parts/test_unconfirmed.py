@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.master_parts.membership.unconfirmed import (
+from mesos_actor.actors.master_parts.membership.agent_failures import (
     MAX_DOUBTS,
     STAGING_DOUBT_US,
     due_kills,
@@ -11,7 +11,6 @@ from mesos_actor.actors.master_parts.membership.unconfirmed import (
 )
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Role, TaskId
-from mesos_actor.protocol.messages.registry import AgentRecord
 from mesos_actor.protocol.messages.values import AgentInfo, Command, ExecutorInfo, TaskReport
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
@@ -22,14 +21,14 @@ E = ExecutorId("e")
 
 def agent() -> AgentEntry:
     info = AgentInfo("host", Address("tcp://a:1/agent"), Resources.parse("cpus:4"))
-    return AgentEntry(1, AgentRecord(AgentId("a"), info, "r"))
+    return AgentEntry(1, AgentId("a"), info, "r")
 
 
 def enter(
     agent: AgentEntry, name: str, at_us: int, state: TaskState = TaskState.STAGING, executor: str = ""
 ) -> TaskEntry:
     report = TaskReport(F, TaskId(name), Resources(), Role("*"), state, ExecutorId(executor))
-    task = TaskEntry(1, F, agent.agent_id, report.role, report, at_us, state)
+    task = TaskEntry.of(1, F, agent.agent_id, report.role, report, at_us)
     agent.tasks[task] = None
     return task
 

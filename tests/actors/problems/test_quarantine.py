@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.tables import entries
 from mesos_actor.actors.problems import quarantine
 from mesos_actor.actors.problems.suspects import Suspect
 from mesos_actor.protocol.ids import FrameworkId, OperationId
@@ -21,7 +22,7 @@ from mesos_actor.testing import SimCluster, cluster
 from tests.actors.problems.test_listing import rows, titles
 from tests.features.jobs.job_cluster import ask, outcome, submit
 from tests.protocol.test_access import rule
-from tests.simulation.checks.test_starvation import set_teams
+from tests.simulation.cluster.test_competing_teams import set_teams
 
 FAILS, WORKS = Run(duration_us=150_000, exit_status=1), Run(duration_us=3_000_000)
 
@@ -170,7 +171,10 @@ def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, owner: Any, nam
 
 
 @pytest.mark.parametrize("remembered", [0, 1])
-def test_a_streak_keeps_nothing_large_of_a_teams_forgotten_framework(remembered: int) -> None:
+def test_a_streak_keeps_nothing_large_of_a_teams_forgotten_framework(
+    monkeypatch: pytest.MonkeyPatch, remembered: int
+) -> None:
+    monkeypatch.setattr(entries, "MAX_SMALL_BYTES", 0)  # the text of the failure is then large
     sim = cluster(agents=1, runs=lambda _: FAILS, master={"max_completed_frameworks": remembered})
     set_teams(sim)
     for _ in range(2):
@@ -179,4 +183,4 @@ def test_a_streak_keeps_nothing_large_of_a_teams_forgotten_framework(remembered:
 
     (suspect,) = sim.leader.cluster.suspects.values()
     task, framework, _ = suspect.streak[0]
-    assert not (task.summary.name or framework.completed or framework.info.labels)
+    assert not (task.size_bytes or framework.completed or framework.info.labels)

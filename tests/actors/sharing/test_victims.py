@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from mesos_actor.actors.sharing import efforts
+from mesos_actor.actors.sharing import active_preemptions as efforts
 from mesos_actor.actors.sharing.victims import Holding, Planner, Site
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import KillTask
@@ -17,7 +17,7 @@ from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import SimCluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.simulation.checks.test_sharing import preempted, running, set_quotas, submit
-from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.cluster.test_competing_teams import among_teams
 
 
 def one_at_a_time(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:

@@ -17,7 +17,7 @@ from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.scheduler import Accept, Posted
 from mesos_actor.protocol.task_state import Reason
-from mesos_actor.simulation.cluster.command_user import CommandUser
+from mesos_actor.simulation.cluster.sample_frameworks import CommandUser
 from mesos_actor.simulation.cluster.workload import RunCommands
 from mesos_actor.testing import Chances, InvariantViolation, Run, SeededPlan, cluster, run_of
 

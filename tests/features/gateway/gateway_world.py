@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
 from mesos_actor.protocol.messages.watching import Changes
-from mesos_actor.simulation.checks.mirror import differences
+from mesos_actor.simulation.checks.gateways import differences
 from tests.actors.master_world import World
 
 GATEWAY = "peer:gateway/gateway"

@@ -6,8 +6,7 @@ import json
 from typing import Any
 
 from mesos_actor.features.mesos_api.conversion.translation import Json
-from mesos_actor.simulation.cluster.gateways import JSON, Exchange, SimGateway
-from mesos_actor.simulation.cluster.http_scheduler import task_info
+from mesos_actor.simulation.cluster.gateways import JSON, Exchange, SimGateway, task_info
 from mesos_actor.testing import SimCluster, cluster
 
 STEP_S = 0.2

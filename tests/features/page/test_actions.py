@@ -7,15 +7,14 @@ from typing import Any, get_args, get_type_hints
 
 import pytest
 
-from mesos_actor.actors.access import client_changes
+from mesos_actor.actors.access import visibility as client_changes
 from mesos_actor.features.gateway import orders
 from mesos_actor.features.page.actions import Action
 from mesos_actor.features.page.local import PageServer
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
-from mesos_actor.simulation.checks.pages import check_pages
-from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
-from mesos_actor.simulation.cluster.pages import FILES, SimPage, page_server
+from mesos_actor.simulation.checks.gateways import check_pages
+from mesos_actor.simulation.cluster.gateways import FILES, JSON, SimGateway, SimPage, page_server
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, submit

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access import client_changes
+from mesos_actor.actors.access import visibility as client_changes
 from mesos_actor.actors.master_parts.change_feed import changes
 from mesos_actor.features.page import server, views
 from mesos_actor.features.page import server as budget
@@ -23,8 +23,8 @@ from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.messages.watching import HIDDEN, Changes, UsageRow
-from mesos_actor.simulation.checks.pages import check_pages
-from mesos_actor.simulation.cluster.pages import SimPage, page_server
+from mesos_actor.simulation.checks.gateways import check_pages
+from mesos_actor.simulation.cluster.gateways import SimPage, page_server
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster

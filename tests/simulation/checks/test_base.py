@@ -10,14 +10,13 @@ from mesos_actor.actors.framework import Framework
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.checks.access import INTRUSION
 from mesos_actor.simulation.checks.base import STANDARD
-from mesos_actor.simulation.checks.batches import BATCHES
 from mesos_actor.simulation.checks.history import HISTORY
-from mesos_actor.simulation.checks.intruder import INTRUSION
-from mesos_actor.simulation.checks.machines import MACHINES
+from mesos_actor.simulation.checks.hosts import MACHINES
+from mesos_actor.simulation.checks.jobs import BATCHES, SERVICES
 from mesos_actor.simulation.checks.orders import ORDERS
 from mesos_actor.simulation.checks.registry import REGISTRY
-from mesos_actor.simulation.checks.services import SERVICES
 from mesos_actor.simulation.checks.tasks import TASKS
 from mesos_actor.testing import ClusterInvariant, InvariantViolation, NotReached, Plan, Run, SimCluster, cluster
 from tests.simulation import bugs, days

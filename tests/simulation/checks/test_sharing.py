@@ -13,7 +13,7 @@ from mesos_actor.actors.allocator.quota_book import Meter
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.actors.sharing import gang_ranks
+from mesos_actor.actors.sharing import gang_launches as gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
 from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.actors.sharing.victims import Planner

@@ -34,7 +34,7 @@ from mesos_actor.testing import SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
 from tests.protocol.test_access import rule
 from tests.simulation.checks.test_sharing import Stubborn, preempted, running, set_quotas, submit
-from tests.simulation.checks.test_starvation import among_teams, set_teams
+from tests.simulation.cluster.test_competing_teams import among_teams, set_teams
 from tests.simulation.cluster.test_teams import ID, ask
 from tests.simulation.workloads import One, worker
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import command_task, executor_task
-from mesos_actor.actors.master_parts.proposals import MAX_REQUESTS
+from mesos_actor.actors.master_parts.registry_client import MAX_REQUESTS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
@@ -39,10 +39,10 @@ from mesos_actor.raft.backup import decode_backup
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.agent_parts.test_team_shares import SMALL, Sender
-from tests.features.jobs.job_cluster import submission, submit
+from tests.features.jobs.job_cluster import submit
 from tests.features.mesos_api.agent.http_scene import Owner
 from tests.protocol.test_access import rule
-from tests.simulation.checks.test_starvation import among_teams, set_teams
+from tests.simulation.cluster.test_competing_teams import among_teams, set_teams
 from tests.simulation.cluster.test_teams import ID, ask, rows, task_of, teams
 from tests.simulation.workloads import worker
 
@@ -278,15 +278,6 @@ def test_a_former_member_takes_no_new_name_in_her_old_role() -> None:
     for change in ({"name": "db"}, {"labels": {"mesos-actor/kind": "service"}}):
         assert "may not use the role 'ads'" in ask(sim, "alice", Subscribe(replace(info, **change), name)).text
     assert ask(sim, "alice", Subscribe(info, name)).framework_id == name
-    sim.world.hosts[f"asker{len(sim.world.hosts) - 1}"].crash()
-    sim.until(lambda: not sim.leader.cluster.frameworks[name].connected)
-    tell(
-        sim,
-        "alice",
-        replace(submission(sim, "service", {"name": "old", "role": "web", "command": ["true"]}), framework_id=name),
-    )
-    sim.run(1)
-    assert sim.leader.cluster.frameworks[name].job is None
 
 
 def test_a_former_member_exchanges_no_messages_with_her_executor() -> None:

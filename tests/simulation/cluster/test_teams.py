@@ -44,7 +44,7 @@ from mesos_actor.protocol.resources.operations import ResourceOperation, create_
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
 from mesos_actor.simulation.cluster.rival import Rival
-from mesos_actor.simulation.world.sandboxes import FakeSandbox
+from mesos_actor.simulation.world.containers import FakeSandbox
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
 from tests.features.jobs.job_cluster import submission, submit
@@ -165,7 +165,7 @@ def test_a_planted_bug_is_found(
 
 
 def test_an_agent_refuses_what_a_faulty_master_lets_through(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Launches, "_denial", lambda *_: None)
+    monkeypatch.setattr(Launches, "_authorization_error", lambda *_: None)
     sim = teams()
     rival = Rival(sim, "lab").start()
 
@@ -253,7 +253,7 @@ def test_named_operators_give_orders_and_the_audit_log_survives_a_failover() -> 
 def test_a_teams_task_without_a_process_limit_never_starts(monkeypatch: pytest.MonkeyPatch, refuser: str) -> None:
     sim = teams()
     if refuser == "agent":
-        monkeypatch.setattr(Launches, "_denial", lambda *_: None)
+        monkeypatch.setattr(Launches, "_authorization_error", lambda *_: None)
     task = {"name": "t", "command": ["sleep", "900"], "limits": {"pids": "none"}}
     spec = batch_spec({"name": "greedy", "role": "web", "task": [task]})
     sim.add_framework(lambda: Batch(spec), principal="wendy")

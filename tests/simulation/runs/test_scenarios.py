@@ -10,15 +10,16 @@ import pytest
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.simulation.cluster.workload import Submit, Transfer
-from mesos_actor.simulation.runs.scenarios import (
+from mesos_actor.simulation.runs.trial import (
     SITUATIONS,
     Scene,
+    Shape,
     Situation,
+    Trial,
     absence,
     seesaw,
     storm,
 )
-from mesos_actor.simulation.runs.trial import Shape, Trial
 from mesos_actor.simulation.world.faults import Clock, Crash, Stall
 from mesos_actor.testing import cluster, draw_trial, play
 

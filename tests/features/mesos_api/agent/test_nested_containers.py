@@ -20,7 +20,7 @@ from mesos_actor.protocol.messages.exec_sessions import ExecResult, StartExec
 from mesos_actor.protocol.messages.http import HttpBody
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, RLimit
-from mesos_actor.simulation.world.exec_sessions import FakeExec
+from mesos_actor.simulation.world.agent_ports import FakeExec
 from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.simulation.world.world import InvariantViolation
 from tests.features.mesos_api.agent.http_scene import Scene, on_executor, sleeper

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors import agent
 from mesos_actor.actors.agent_parts import task_kills
 from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.master_parts import launches
@@ -18,7 +17,7 @@ from mesos_actor.protocol.messages.values import Command, GroupVolume, PortMappi
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.simulation.build import cluster
-from mesos_actor.simulation.cluster.http_scheduler import task_info
+from mesos_actor.simulation.cluster.gateways import task_info
 from mesos_actor.simulation.world.world import InvariantViolation
 from tests.features.mesos_api.agent.http_scene import SMALL, Owner, on_executor
 from tests.features.mesos_api.mesos_client import Client
@@ -80,10 +79,8 @@ def test_one_invalid_task_keeps_all_from_starting(change: dict[str, Any]) -> Non
     assert ends([first, replace(second, **change)]) == ["ERROR", "ERROR"]
 
 
-def test_too_large_a_group_and_an_older_agent_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_large_a_group_is_refused() -> None:
     assert set(ends(group(*["true"] * 260))) == {"ERROR"}
-    monkeypatch.setattr(agent, "AGENT_CAPABILITIES", ())
-    assert ends(group("true")) == ["ERROR"]
 
 
 def with_sidecar(*commands: str) -> list[Task]:

@@ -11,8 +11,7 @@ import pytest
 from mesos_actor.features.mesos_api.conversion.translation import Json
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
-from mesos_actor.simulation.cluster.gateways import JSON
-from mesos_actor.simulation.cluster.http_scheduler import task_info
+from mesos_actor.simulation.cluster.gateways import JSON, task_info
 from tests.features.mesos_api.mesos_client import Client
 
 OLD: Json = {"role": "a", "reservation": {"principal": "alice"}}

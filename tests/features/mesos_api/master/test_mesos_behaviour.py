@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.mesos_api.conversion.translation import Json
-from mesos_actor.simulation.cluster.http_scheduler import task_info
+from mesos_actor.simulation.cluster.gateways import task_info
 from tests.features.mesos_api.master.test_captures import captured
 from tests.features.mesos_api.mesos_client import Client
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator.policy import policy_of
+from mesos_actor.actors.allocator.state import policy_of
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.master_parts import offers as offers_part
 from mesos_actor.actors.sharing import preemption

@@ -22,7 +22,7 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import cluster
 from mesos_actor.testing import SimCluster
 from tests.simulation.checks.test_sharing import outcome, running, submit
-from tests.simulation.checks.test_starvation import among_teams
+from tests.simulation.cluster.test_competing_teams import among_teams
 from tests.simulation.cluster.test_team_bounds import Deaf, Talkative, why
 from tests.simulation.cluster.test_teams import ask
 from tests.simulation.workloads import worker

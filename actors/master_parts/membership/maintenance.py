@@ -1,27 +1,46 @@
-"""Evicts the tasks of draining agents, and sends inverse offers.
+"""Operator requests about hosts: cordons, drains and the maintenance schedule; and the evictions that follow.
 
-A periodic pass compares the tables with the orders in the registry. So a new leader, a returning agent and a lost
-message need no code of their own. The pass runs only while an agent is draining or in the maintenance schedule.
+Source: Mesos src/master/http.cpp `drainAgent`, `deactivateAgent`, `updateMaintenanceSchedule`.
 """
 
 from __future__ import annotations
 
 from itertools import islice
 
-from ....protocol.ids import FrameworkId
+from ....protocol.ids import Address, FrameworkId
 from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor
-from ....protocol.messages.hosts import HANDLES_DRAINS, AnswerInverseOffer, Drain, InverseOffer, InverseOffers
-from ....protocol.messages.registry import MarkGone, SetCordon
+from ....protocol.messages.hosts import (
+    HANDLES_DRAINS,
+    AnswerInverseOffer,
+    ChangeMaintenance,
+    Cordon,
+    CordonAgent,
+    Drain,
+    InverseOffer,
+    InverseOffers,
+    UncordonAgent,
+)
+from ....protocol.messages.registry import (
+    AgentRecord,
+    Committed,
+    MaintenanceRecord,
+    MarkGone,
+    SetCordon,
+    SetMaintenance,
+)
+from ....protocol.messages.scheduler import OperationResult
 from ....protocol.messages.values import Unavailability
 from ....protocol.ownership import DRAIN
 from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL
 from ...actor import Context, handles
-from ...composition import timer
+from ...composition import after_commit, recovers, timer
+from ...problems.quarantine import Quarantine
 from ..kills import Kills
-from ..registry_client import RegistryClient
+from ..offers import Offers
+from ..registry_client import Operation, RegistryClient, request_of
 from ..tables.entries import AgentEntry, FrameworkEntry
-from ..tables.term_tables import TermTables
+from ..tables.term_tables import TermPart, TermTables
 from .agent_failures import MACHINE_DOWN, AgentFailures
 
 PASS_US = 500_000
@@ -32,14 +51,17 @@ EMPTY_PASSES = 20
 """How long an empty list of inverse offers is repeated."""
 
 
-class Drains:
+# Evicts the tasks of draining agents, and sends inverse offers.
+#
+# A periodic pass compares the tables with the orders in the registry. So a new leader, a returning agent and a lost
+# message need no code of their own. The pass runs only while an agent is draining or in the maintenance schedule.
+
+
+class Drains(TermPart):
     """Carries out the drains that `Hosts` has recorded."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient, kills: Kills, failures: AgentFailures) -> None:
-        self.term = tables.term
-        self.cluster = tables.cluster
-        self.timers = tables.timers
-        self.journal = tables.journal
+        super().__init__(tables)
         self.registry = registry
         self.kills = kills
         self.failures = failures
@@ -140,3 +162,90 @@ class Drains:
         if agent is not None and framework.framework_id in agent.answers:
             agent.answers[framework.framework_id] = ("ACCEPT" if message.accept else "DECLINE", ctx.now_us)
             self.cluster.changes.note(("agent", agent.agent_id))
+
+
+class Hosts(TermPart):
+    """Stores the requests in the registry and applies them to offers. `Drains` evicts the tasks."""
+
+    def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers, quarantine: Quarantine) -> None:
+        super().__init__(tables)
+        self.registry = registry
+        self.offers = offers
+        self.quarantine = quarantine
+
+    @handles(CordonAgent, UncordonAgent, ChangeMaintenance, sender=Sender.OPERATOR)
+    def on_request(
+        self, ctx: Context, sender: Address, message: CordonAgent | UncordonAgent | ChangeMaintenance
+    ) -> None:
+        """Propose the change, which the registry validates. The id keeps a late duplicate from undoing a newer one."""
+        if not message.operation_id:
+            self.replies.refuse(ctx, sender, message, "invalid", "operation_id is empty; give a unique id")
+            return
+        command: SetCordon | SetMaintenance
+        if isinstance(message, CordonAgent):
+            command = SetCordon(message.agent_id, Cordon(ctx.now_us, message.reason, message.drain))
+        elif isinstance(message, UncordonAgent):
+            command = SetCordon(message.agent_id, None)
+            if self._releases_only(ctx, message):
+                ctx.send(sender, OperationResult(message.operation_id, ok=True))
+                return
+        else:
+            command = SetMaintenance(message.action, message.windows, message.machines)
+        request_id = f"{ctx.principal} {type(message).__name__} {message.operation_id}"
+        self.registry.propose(ctx, ("hosts", request_id), command, request_of(ctx, sender, message), request_id)
+
+    def _releases_only(self, ctx: Context, message: UncordonAgent) -> bool:
+        """End the agent's quarantine, which is not in the registry. Returns whether that completes the request."""
+        agent = self.cluster.agents.get(message.agent_id)
+        if agent is None or message.agent_id not in self.cluster.suspects:
+            return False
+        self.quarantine.release(ctx, message.agent_id, f"ordered by '{ctx.principal}'")
+        return agent.cordon is None
+
+    @after_commit(SetCordon)
+    def cordon_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        for record in committed.records:
+            assert isinstance(record, AgentRecord)
+            known, cordon = self.cluster.any_agent(record.agent_id), record.cordon
+            if known is None or known.cordon == cordon:
+                continue
+            if isinstance(known, AgentEntry):
+                known.cordon = cordon
+                self.cluster.apply_schedule(known)
+                self._offer_anew(ctx, known)
+            else:
+                self.cluster.inactive_agents[record.agent_id] = record
+            kind = "agent-uncordoned" if cordon is None else "agent-draining" if cordon.drain else "agent-cordoned"
+            reason = f": {cordon.reason}" if cordon and cordon.reason else ""
+            self._report(ctx, kind, f"ordered by '{operation.principal}'{reason}", record.agent_id)
+        self.registry.answer_done(ctx, operation)
+
+    @after_commit(SetMaintenance)
+    def maintenance_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        command, (record,) = operation.command, committed.records
+        assert isinstance(command, SetMaintenance) and isinstance(record, MaintenanceRecord)
+        if record.maintenance != self.cluster.maintenance:
+            self.use_schedule(ctx, record)
+            machines = command.machines or [one for window in command.windows for one in window.machines]
+            names = ", ".join(one.hostname or one.ip for one in machines) or "(no machines)"
+            self._report(ctx, "maintenance-changed", f"ordered by '{operation.principal}': {command.action} {names}")
+        self.registry.answer_done(ctx, operation)
+
+    @recovers(MaintenanceRecord)
+    def use_schedule(self, ctx: Context, record: MaintenanceRecord) -> None:
+        self.cluster.set_maintenance(record.maintenance)
+        for agent in self.cluster.agents.values():
+            if self.cluster.apply_schedule(agent):
+                self._offer_anew(ctx, agent)
+
+    def _offer_anew(self, ctx: Context, agent: AgentEntry) -> None:
+        self.cluster.changes.note(("agent", agent.agent_id))
+        self.timers.reset(ctx, "drains", 0)
+        if agent.connected:
+            self.allocator.set_agent_active(agent.agent_id, agent.ready)
+            self.offers.rescind(ctx, self.outstanding.of_agent(agent.agent_id), "maintenance")
+            self.offers.schedule_allocation(ctx)
+
+    def _report(self, ctx: Context, kind: str, cause: str, agent_id: str = "") -> None:
+        ctx.log(kind.replace("-", "_"), agent=agent_id, text=cause)
+        self.journal.add(ctx, kind, cause, agent_id)

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections import deque
 
+import msgspec
+
 from ...protocol.ids import AgentId
 from ...protocol.messages.agents import ShutdownExecutor
 from ...protocol.ownership import PREEMPTION
 from ..actor import Context
-from ..allocator.agent_pool import AgentPool
-from ..allocator.claims import Claim
+from ..allocator.agent_pool import AgentPool, Claim
 from ..allocator.nodes import RoleMember
 from ..allocator.state import AllocatorState
 from ..master_parts.kills import Kills
 from ..master_parts.offers import Offers
 from ..master_parts.tables.entries import ExecutorEntry, TaskEntry
 from ..master_parts.tables.term_tables import TermTables
-from .sites import has_not_ended, is_ending, tasks_of
-from .victims import Holding
+from .victims import Holding, has_not_ended, is_ending, tasks_of
 
 VICTIMS_PER_PASS = 2_000
 """The victims of one effort that a pass asks to end. More would delay the leader's heartbeats."""
@@ -26,35 +26,27 @@ Owner = tuple[str, str, bool]
 """Who pauses after an effort: a principal and a role, or for a hold a team and no role; and whether it is a hold."""
 
 
-class Effort:
+class Effort(msgspec.Struct, eq=False):
     """The claims of one plan."""
 
-    __slots__ = (
-        "accepts",
-        "began_us",
-        "claims",
-        "client",
-        "deadline_us",
-        "is_forced",
-        "is_hold",
-        "owner",
-        "unasked",
-        "victims",
-    )
+    client: RoleMember
+    owner: Owner
+    is_hold: bool
+    began_us: int
+    deadline_us: int
+    #: the client's `accepts` at the beginning
+    accepts: int
+    claims: dict[AgentPool, Claim] = {}
+    #: the tasks and executors that have not ended yet, with their agents
+    victims: list[tuple[AgentId, Holding]] = []
+    #: those that were not yet asked to end
+    unasked: deque[tuple[AgentId, Holding]] = msgspec.field(default_factory=deque)
+    #: whether the victims were told to end at once
+    is_forced: bool = False
 
-    def __init__(self, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> None:
-        self.client = client
-        self.owner = owner
-        self.is_hold = owner[2]
-        self.began_us, self.deadline_us = now_us, now_us + timeout_us
-        self.accepts = client.accepts
-        self.claims: dict[AgentPool, Claim] = {}
-        #: the tasks and executors that have not ended yet, with their agents
-        self.victims: list[tuple[AgentId, Holding]] = []
-        #: those that were not yet asked to end
-        self.unasked: deque[tuple[AgentId, Holding]] = deque()
-        #: whether the victims were told to end at once
-        self.is_forced = False
+    @classmethod
+    def begin(cls, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> Effort:
+        return cls(client, owner, owner[2], now_us, now_us + timeout_us, client.accepts)
 
     def exceeds_a_limit(self, state: AllocatorState) -> bool:
         """Whether the held resources and the consumption of the role are together above a limit. Limits do

@@ -1,0 +1,201 @@
+"""An agent's simulated ports `disk`, `volumes`, `checks` and `exec`. Free space depends on the fault plan and on what
+containers have written; the directories of volumes survive every crash."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+
+import msgspec
+
+from ...isolation.checks.port import Probe
+from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
+from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.check_values import HTTP, HTTPS
+from ...protocol.messages.checks import StartCheck
+from ...protocol.messages.containers import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
+from ...protocol.messages.exec_sessions import (
+    CloseExec,
+    ControlExec,
+    EndAttachment,
+    ExecResult,
+    OpenAttachment,
+    ReadExec,
+    SendSignal,
+    SpawnExec,
+    WriteExec,
+)
+from ...protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet
+from .http import AnsweringPort
+
+Probes = Callable[[StartCheck], bool | None]
+"""Decides whether a probe passes now. None: the task does not answer."""
+LOW_BYTES = 1 << 30
+_LOOK_US = int(FULL_LOOK_S * 1_000_000)
+
+
+# The simulated port `exec`. Every session behaves like `cat`: it copies its input and exits at the end of it.
+#
+# Attachments echo their input until the container exits. A nested container runs until it gets a signal.
+
+
+class FakeSession(msgspec.Struct):
+    """One session and all the input that it has received."""
+
+    spawn: SpawnExec | OpenAttachment
+    wait_status: int | None
+    data: bytes = b""
+    reading: ReadExec | None = None
+
+
+class FakeExec(AnsweringPort):
+    """`sessions` are those that the agent has not closed. `signal` delivers a signal to a container."""
+
+    def __init__(self, signal: Callable[[ContainerId, int], None]) -> None:
+        self._signal = signal
+        self.sessions: dict[str, FakeSession] = {}
+
+    def answers(self, message: Message) -> Iterator[Message]:
+        if isinstance(message, SpawnExec | OpenAttachment):
+            lasts = isinstance(message, OpenAttachment) or message.nested_id or message.launch.command.input
+            self.sessions[message.session] = FakeSession(message, None if lasts else 0)
+            yield ExecResult(message.operation_id, message.session)
+        elif isinstance(message, SendSignal):
+            yield ExecResult(message.operation_id, "")
+            self._signal(message.launch.container_id, message.signal)
+        elif isinstance(message, EndAttachment):
+            self.sessions[message.session].wait_status = message.wait_status
+            yield from _output(self.sessions[message.session])
+        elif isinstance(message, WriteExec) and isinstance(self.sessions[message.session].spawn, OpenAttachment):
+            yield ExecResult(message.operation_id, message.session)
+            container_id = self.sessions[message.session].spawn.launch.container_id
+            for session in self.sessions.values():
+                if isinstance(session.spawn, OpenAttachment) and session.spawn.launch.container_id == container_id:
+                    session.data += message.data
+                    yield from _output(session)
+        elif isinstance(message, CloseExec):
+            del self.sessions[message.session]
+        elif isinstance(message, ReadExec | WriteExec | ControlExec):
+            yield from _serve(self.sessions[message.session], message)
+
+
+def _serve(session: FakeSession, request: ReadExec | WriteExec | ControlExec) -> Iterator[ExecResult]:
+    if isinstance(request, ReadExec):
+        session.reading = request
+    else:
+        yield ExecResult(request.operation_id, request.session)
+    if session.wait_status is None:
+        if isinstance(request, ControlExec) and request.signal:
+            session.wait_status = request.signal
+        elif isinstance(request, WriteExec) and request.offset_bytes == len(session.data):
+            session.data += request.data
+            session.wait_status = None if request.data else 0
+    yield from _output(session)
+
+
+def _output(session: FakeSession) -> Iterator[ExecResult]:
+    if (read := session.reading) is not None:
+        data = session.data[read.offset_bytes :]
+        if data or session.wait_status is not None:
+            session.reading = None
+            yield ExecResult(read.operation_id, read.session, data, wait_status=None if data else session.wait_status)
+
+
+def passes_by_default(order: StartCheck) -> bool:
+    """Return True, except for the command `false` and the path `/false`."""
+    return "false" not in order.check.argv and order.check.path != "/false"
+
+
+class FakeProber:
+    """Asks `probes` for each result."""
+
+    def __init__(self, order: StartCheck, probes: Probes) -> None:
+        self._order = order
+        self._probes = probes
+
+    def probe(self) -> Probe:
+        while (passes := self._probes(self._order)) is None:
+            yield True
+        good, bad = (200, 503) if self._order.check.kind in (HTTP, HTTPS) else (0, 1)
+        code = good if passes else bad
+        return code, f"status {code}"
+
+    def close(self) -> None:
+        """Do nothing: there are no resources."""
+
+
+class FakeVolumes(AnsweringPort):
+    """`directories` maps each existing directory to the bytes in it, which a test may set."""
+
+    def __init__(self, directories: dict[VolumeDirectory, int]) -> None:
+        self._directories = directories
+
+    def answers(self, message: Message) -> Iterator[Message]:
+        if isinstance(message, TendVolume):
+            if message.action == "create":
+                self._directories.setdefault(message.directory, 0)
+            elif message.action == "delete":
+                self._directories.pop(message.directory, None)
+            yield VolumeTended(message, used_bytes=self._directories.get(message.directory, 0))
+
+
+class FakeDisk:
+    """Reports disk usage. `space` returns the free space, and `written` and `files` the usage per sandbox. Call `look`
+    after a change, because the port polls only while the disk is full."""
+
+    def __init__(
+        self,
+        space: Callable[[], Space],
+        listener: Address = local("agent"),  # noqa: B008 (a constant string)
+        written: Callable[[], Mapping[ContainerId, int]] = dict,
+        files: Callable[[], Mapping[ContainerId, int]] = dict,
+    ) -> None:
+        self._space = space
+        self._listener = listener
+        self._written, self._files = written, files
+        self._lacking: Lacking = ""
+        self._waits = self._closed = False
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        self.look()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, MeasureSandboxes) and principal == LOCAL:
+            written, files = self._written(), self._files()
+            sizes = (
+                SandboxSize(name, written.get(name, 0), 1 + files.get(name, 0), "all of it")
+                for _, name in message.containers
+            )
+            self._outlet.send(sender, SandboxSizes(tuple(sizes)))
+        elif isinstance(message, LookAtDisk) and principal == LOCAL:
+            self.look(asked=True)
+        else:
+            self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
+
+    def on_flush(self) -> None:
+        """Do nothing: no messages are buffered."""
+
+    def close(self) -> None:
+        self._closed = True
+
+    def look(self, asked: bool = False) -> None:
+        """Report the disk state if it has changed or the disk is full. While it is full, check again soon."""
+        was = self._lacking
+        self._lacking, missing = lacking(space := self._space(), LOW_BYTES, was)
+        if self._lacking or was or asked:
+            text = f"the disk {'is full' if self._lacking else 'has room again'}: {space.free_bytes} bytes are free"
+            missing_bytes, missing_inodes = (0, missing) if self._lacking == "inodes" else (missing, 0)
+            self._outlet.send(
+                self._listener, DiskSpace(space.free_bytes, missing_bytes, self._lacking, missing_inodes, text)
+            )
+        if self._lacking and not self._waits:
+            self._waits = True
+            self._outlet.call_later(_LOOK_US, self._look_again)
+
+    def _look_again(self) -> None:
+        self._waits = False
+        if not self._closed:
+            self.look()

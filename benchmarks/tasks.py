@@ -23,7 +23,7 @@ from itertools import product
 from local_cluster import LocalCluster, cpu_s, local_cluster, quiet
 
 from mesos_actor import Command, Framework, Offer, Resources, Status, Task, TaskState
-from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
+from mesos_actor.features.jobs.batch.order import QueueSizer
 from mesos_actor.features.jobs.placement import fill
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.runtime.session import running

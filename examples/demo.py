@@ -169,7 +169,7 @@ class Web(Service):
 
     def on_posted(self, value: object) -> None:
         self.state.remove()
-        self._go_on()
+        self._proceed()
 
 
 async def run_pymesos(cluster: Cluster, client: Client, clients: str) -> None:

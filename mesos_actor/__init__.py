@@ -25,9 +25,19 @@ if TYPE_CHECKING:
     from mesos_actor.features.commands.shell.detached import DetachedJobs
     from mesos_actor.features.commands.shell.job import Job
     from mesos_actor.features.jobs.scoring import Placement
-    from mesos_actor.features.user_actors.api import Actor, Answer, DeadLetter, Group, Ref
+    from mesos_actor.features.user_actors.api import (
+        Actor,
+        ActorCrashed,
+        ActorError,
+        Answer,
+        DeadLetter,
+        Group,
+        NotDelivered,
+        OutcomeUnknown,
+        Ref,
+        Rejected,
+    )
     from mesos_actor.features.user_actors.cluster import BaseCluster
-    from mesos_actor.features.user_actors.errors import ActorCrashed, ActorError, NotDelivered, OutcomeUnknown, Rejected
     from mesos_actor.features.user_actors.frames import ActorInfo
     from mesos_actor.features.user_actors.shell.cluster import Cluster
     from mesos_actor.features.user_actors.shell.in_process import InProcessCluster
@@ -99,11 +109,11 @@ _HOMES = {
     "DeadLetter": "mesos_actor.features.user_actors.api",
     "Group": "mesos_actor.features.user_actors.api",
     "Ref": "mesos_actor.features.user_actors.api",
-    "ActorCrashed": "mesos_actor.features.user_actors.errors",
-    "ActorError": "mesos_actor.features.user_actors.errors",
-    "NotDelivered": "mesos_actor.features.user_actors.errors",
-    "OutcomeUnknown": "mesos_actor.features.user_actors.errors",
-    "Rejected": "mesos_actor.features.user_actors.errors",
+    "ActorCrashed": "mesos_actor.features.user_actors.api",
+    "ActorError": "mesos_actor.features.user_actors.api",
+    "NotDelivered": "mesos_actor.features.user_actors.api",
+    "OutcomeUnknown": "mesos_actor.features.user_actors.api",
+    "Rejected": "mesos_actor.features.user_actors.api",
     "BaseCluster": "mesos_actor.features.user_actors.cluster",
     "ActorInfo": "mesos_actor.features.user_actors.frames",
     "Cluster": "mesos_actor.features.user_actors.shell.cluster",

@@ -26,11 +26,10 @@ from ...protocol.task_state import Reason, TaskState, is_terminal, must_be_kille
 from ..jobs.batch.order import Group
 from ..jobs.batch.state import MAX_LOSSES, is_lost
 from . import reads, runs
-from .queues import Queues
+from .queues import WAITS, Queues, Waits
 from .reads import Cursor, Reads
 from .results import JobLocation, JobResult, JobState
 from .runs import Attempt, Chunk, JobRun
-from .waits import WAITS, Waits
 
 HOST_IP = "MESOS_ACTOR_HOST_IP"
 """The variable that tells a job with ports at which address they are expected: `JobLocation.ip`."""

@@ -226,14 +226,14 @@ class Cron(Framework):
 
     def on_instruction(self, instruction: Instruction) -> None:
         try:
-            self._obey(json.loads(instruction.data))
+            self._execute(json.loads(instruction.data))
         except (ValueError, RecursionError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
         else:
             self.answer(instruction, data=json.dumps(self.show()).encode())
             self._poll()
 
-    def _obey(self, instruction: object) -> None:
+    def _execute(self, instruction: object) -> None:
         match instruction:
             case {"do": "apply", "spec": data}:
                 self._apply(cron_spec(data))

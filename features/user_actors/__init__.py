@@ -3,7 +3,7 @@
     program (`client`) ── spawn, locate ──▶ `supervisor`, a job; its `directory` is stored in the registry
          │ calls, over the lane                   ▲ commits, leases
          ▼                                        │
-    `caller` ─────────▶ `mailbox` ─▶ `incarnation` in a `worker`: one start of the user's class, with its `state`
+    `caller` ─────────▶ an incarnation in a `worker`: one start of the user's class, with its `turns` and `state`
 
 `api` and `cluster` have the public classes, `codec` the types of messages, and `frames` all that travels. The same
 modules run in one process and across hosts (features/user_actors/shell), and in the simulator.

@@ -1,4 +1,4 @@
-"""The classes that an actor's author uses: `Actor`, `Ref` and `Group`. The guide is docs/actors.md."""
+"""The classes that an actor's author uses: `Actor`, `Ref`, `Group` and the errors. The guide is docs/actors.md."""
 
 from __future__ import annotations
 
@@ -9,15 +9,51 @@ from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, Sel
 
 import msgspec
 
-from ...protocol.errors import InvalidInput, LocalError
-from .errors import ActorError
-from .frames import MAX_NAME_CHARS, Name
+from ...protocol.errors import InvalidInput, LocalError, MesosActorError
+from .frames import MAX_NAME_CHARS, Name, Outcome
+
+
+class ActorError(MesosActorError):
+    """Base of the errors of a call to an actor."""
+
+
+class Rejected(ActorError):
+    """The actor refused the call, and keeps running. Raise it in a handler for an expected error.
+
+    Also raised for an unknown handler, and for arguments that do not match the handler's annotations.
+    """
+
+
+class ActorCrashed(ActorError):
+    """The handler raised an exception, so the actor is left to its supervisor. The text has the traceback."""
+
+
+class NotDelivered(ActorError):
+    """The call has not run and never will: the actor has ended or does not exist, or the timeout came first."""
+
+
+class OutcomeUnknown(ActorError):
+    """The call may or may not have run: the actor's process or host was lost, or the timeout came first."""
+
 
 A = TypeVar("A", bound="Actor")
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 Handler = Callable[..., Any] | str
+
+
+_ERRORS: dict[Outcome, type[ActorError]] = {
+    Outcome.REJECTED: Rejected,
+    Outcome.CRASHED: ActorCrashed,
+    Outcome.NOT_DELIVERED: NotDelivered,
+    Outcome.UNKNOWN: OutcomeUnknown,
+}
+
+
+def error_of(outcome: Outcome, data: bytes) -> ActorError:
+    """Return the error for an outcome other than OK."""
+    return _ERRORS[outcome](data.decode(errors="replace"))
 
 
 class Answer(Protocol[R_co]):

@@ -11,6 +11,8 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+import msgspec
+
 from .frames import (
     BATCH_BYTES,
     MAX_NAMES,
@@ -51,30 +53,19 @@ class CallerHost(Protocol):
     def log(self, text: str) -> None: ...
 
 
-class Call:
+class Call(msgspec.Struct, eq=False):
     """One call. `on_end` is called exactly once, with the outcome and its data."""
 
-    __slots__ = ("arguments", "first_epoch", "handler", "limit_s", "number", "on_end", "retry", "to")
-
-    def __init__(
-        self,
-        to: str,
-        handler: str,
-        arguments: bytes,
-        retry: bool,
-        timeout_s: float | None,
-        on_end: Callable[[Outcome, bytes], None],
-    ) -> None:
-        self.to = to
-        self.handler = handler
-        self.arguments = arguments
-        self.retry = retry
-        #: The timeout; from `submit` on, the deadline.
-        self.limit_s = timeout_s
-        self.on_end: Callable[[Outcome, bytes], None] | None = on_end
-        self.number = 0
-        #: The first incarnation that may have run it; 0: none.
-        self.first_epoch = 0
+    to: str
+    handler: str
+    arguments: bytes
+    retry: bool
+    #: The timeout; from `submit` on, the deadline.
+    limit_s: float | None
+    on_end: Callable[[Outcome, bytes], None] | None
+    number: int = 0
+    #: The first incarnation that may have run it; 0: none.
+    first_epoch: int = 0
 
 
 class _Channel:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
@@ -138,8 +137,7 @@ class ClientCallbacks(Callbacks):
         driver.order(driver.ctx, order, timeout_s, on_answer)
 
 
-@dataclass(slots=True)
-class _Pending:
+class _Pending(msgspec.Struct):
     data: bytes
     deadline_us: int
     on_answer: OnAnswer
@@ -210,7 +208,7 @@ class ClientActor(CallbackActor):
         if node == node_of(self._search.current):
             self._search.lost()
             self._search.advance()
-            self._again_soon(ctx)
+            self._retry_soon(ctx)
 
     @handles(OperationResult, Refused, sender=Sender.ANYBODY)
     def on_result(self, ctx: Context, sender: Address, message: OperationResult | Refused) -> None:
@@ -229,7 +227,7 @@ class ClientActor(CallbackActor):
                 self._unavailable_us = self._unavailable_us or ctx.now_us
             elif message.reason in ASK_ELSEWHERE and sender == self._search.current:
                 self._follow(message.leader if isinstance(message, Refused) else Address(""))
-            self._again_soon(ctx)
+            self._retry_soon(ctx)
         else:
             refused = list(self._pending) if message.operation_id == self._submission else [message.operation_id]
             self._submission = OperationId("")
@@ -252,7 +250,7 @@ class ClientActor(CallbackActor):
         answer = msgspec.json.decode(result.data, type=dict[str, list[Location]])
         self._end_order(ctx, result.operation_id, answer["locations"])
 
-    def _again_soon(self, ctx: Context) -> None:
+    def _retry_soon(self, ctx: Context) -> None:
         self._has_heard = True
         self._repeat_in(ctx, RETRY_US << min(self._refusals // 10, 3))
         self._refusals += 1

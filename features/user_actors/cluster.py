@@ -12,24 +12,12 @@ import msgspec
 
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 from ...protocol.resources.bundle import Resources
-from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name
+from . import frames
+from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
 from .caller import Call
 from .client import Client
-from .codec import Codec, MakeArray, encoded, error_of, name_of
-from .frames import (
-    MAX_NAMES,
-    MAX_RECORD_BYTES,
-    ActorInfo,
-    Locate,
-    Location,
-    Order,
-    Outcome,
-    RestartType,
-    Spawn,
-    Spec,
-    Stop,
-    Strategy,
-)
+from .codec import Codec, MakeArray, encoded, name_of
+from .frames import MAX_NAMES, MAX_RECORD_BYTES, ActorInfo, Location, Outcome, RestartType, Spec, Strategy
 
 A = TypeVar("A", bound=Actor)
 
@@ -140,7 +128,7 @@ class BaseCluster(abc.ABC):
 
     def lookup(self, name: str) -> Ref[Any]:
         """Return the address of the actor `name`. Raises NotFound if there is none, or it has ended."""
-        (location,) = self._order(Locate((checked_name("name", name),)))
+        (location,) = self._order(frames.Locate((checked_name("name", name),)))
         if location.is_over:
             why = f" (it has {location.info.state}: {location.info.reason})" if location.life else ""
             raise NotFound(f"name: there is no actor {name!r}{why}; spawn it first")
@@ -148,26 +136,26 @@ class BaseCluster(abc.ABC):
 
     def group(self, name: str) -> Group[Any]:
         """Return the current members of the group `name`. Raises NotFound if it has none."""
-        members = [one.info.name for one in self._order(Locate()) if one.info.group == name and not one.is_over]
+        members = [one.info.name for one in self._order(frames.Locate()) if one.info.group == name and not one.is_over]
         if not members:
             raise NotFound(f"name: there is no group {name!r}; spawn it first")
         return Group(Ref[Any](member, self) for member in members)
 
     def actors(self) -> list[ActorInfo]:
         """Return the actors of the namespace, including those that have ended recently, oldest first."""
-        return [location.info for location in self._order(Locate())]
+        return [location.info for location in self._order(frames.Locate())]
 
     def info(self, actor: Ref[Any] | str) -> ActorInfo:
         """Return the state of one actor; it is "unknown" if there is no such actor."""
-        return self._order(Locate(_names(actor)))[0].info
+        return self._order(frames.Locate(_names(actor)))[0].info
 
     def stop(self, actors: Ref[Any] | Group[Any] | str, *, keep_state: bool = False) -> None:
         """End actors, and wait until they have ended. Their state is deleted, unless `keep_state` keeps it for the next
         actors with their names. Calls that have not started end with NotDelivered."""
-        locations = self._order(Stop(self._token(), _names(actors), keep_state=keep_state))
+        locations = self._order(frames.Stop(self._token(), _names(actors), keep_state=keep_state))
         while names := tuple(one.info.name for one in locations if one.info.state == "stopping"):
             self._pause(0.02)
-            locations = self._order(Locate(names))
+            locations = self._order(frames.Locate(names))
 
     def close(self) -> None:
         """Wait up to 10 s for this program's calls, then stop its actors that are not detached. Idempotent. A `with`
@@ -180,7 +168,7 @@ class BaseCluster(abc.ABC):
         try:
             self._drain(wait_s)
             if self._owns_actors:
-                self._order(Stop(self._token(), owner=self.identity), min(CLOSE_S, self._timeout_s or CLOSE_S))
+                self._order(frames.Stop(self._token(), owner=self.identity), min(CLOSE_S, self._timeout_s or CLOSE_S))
         except (Unavailable, InvalidInput) as error:
             self._write_log(f"this program's actors will end only after their timeout: {error}")
         finally:
@@ -230,9 +218,9 @@ class BaseCluster(abc.ABC):
         arguments = encoded("arguments", (args, dict(options.get("kwargs", {}))), MAX_ARGUMENTS_BYTES)
         self._codec.check(kind, arguments)
         spec = _spec(kind, arguments, group, "" if options.get("detached") else self.identity, options)
-        order = Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role)
+        order = frames.Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role)
         try:
-            msgspec.json.decode(msgspec.json.encode(order), type=Spawn)
+            msgspec.json.decode(msgspec.json.encode(order), type=frames.Spawn)
         except msgspec.ValidationError as error:
             raise InvalidInput(f"spawn: {error}".replace("$.spec.", "")) from None
         is_refused = False
@@ -245,7 +233,7 @@ class BaseCluster(abc.ABC):
             self._owns_actors |= bool(spec.owner) and not is_refused
         return [Ref(name, self) for name in names]
 
-    def _order(self, order: Order, timeout_s: float | None = None) -> list[Location]:
+    def _order(self, order: frames.Order, timeout_s: float | None = None) -> list[Location]:
         self._check_open()
         answer = self._new_answer()
 

@@ -12,8 +12,15 @@ import msgspec
 from msgspec.msgpack import Decoder, Encoder, Ext
 
 from ...protocol.errors import InvalidInput
-from .api import Actor, Group, Handler, Ref, Sender, checked_name
-from .errors import ActorCrashed, ActorError, NotDelivered, OutcomeUnknown, Rejected
+from .api import (
+    Actor,
+    Group,
+    Handler,
+    Ref,
+    Sender,
+    checked_name,
+    error_of,
+)
 from .frames import MAX_MESSAGE_BYTES, Outcome, encode
 
 MAX_CACHED = 1_024
@@ -23,12 +30,6 @@ _REF, _GROUP, _ARRAY = 1, 2, 3
 _ARGUMENTS = Decoder(tuple[list[msgspec.Raw], dict[str, msgspec.Raw]])
 _ARRAYS = Decoder(tuple[str, tuple[int, ...], bytes])
 MakeArray = Callable[[str, tuple[int, ...], bytes], Any]
-_ERRORS: dict[Outcome, type[ActorError]] = {
-    Outcome.REJECTED: Rejected,
-    Outcome.CRASHED: ActorCrashed,
-    Outcome.NOT_DELIVERED: NotDelivered,
-    Outcome.UNKNOWN: OutcomeUnknown,
-}
 _Plan = tuple[list[Decoder[Any]], list[Decoder[Any]]]
 """The decoders of a call's positional and keyword arguments."""
 
@@ -65,11 +66,6 @@ def encoded(what: str, value: Any, max_bytes: int = MAX_MESSAGE_BYTES) -> bytes:
 def name_of(handler: Handler) -> str:
     """Return the name under which a handler is called."""
     return handler if isinstance(handler, str) else handler.__name__
-
-
-def error_of(outcome: Outcome, data: bytes) -> ActorError:
-    """Return the error for an outcome other than OK."""
-    return _ERRORS[outcome](data.decode(errors="replace"))
 
 
 def handlers_of(kind: type[Actor]) -> dict[str, Callable[..., Any]]:

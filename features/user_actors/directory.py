@@ -16,26 +16,8 @@ from ...actors.constraints import parse_constraint
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
-from .frames import (
-    LEASE_S,
-    ActorInfo,
-    Fence,
-    Found,
-    FromWorker,
-    Grant,
-    LaneAddress,
-    Locate,
-    Location,
-    Lookup,
-    Order,
-    Report,
-    Spawn,
-    Spec,
-    Start,
-    Stop,
-    ToWorker,
-    encode,
-)
+from . import frames
+from .frames import LEASE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from .state import record_bytes
 
 MAX_NAMESPACE_BYTES = 8 << 20
@@ -123,15 +105,15 @@ class Directory:
 
     # -- programs -----------------------------------------------------------------------------------------------------
 
-    def obey(self, order: Order, now_s: float) -> list[Location]:
+    def execute(self, order: frames.Order, now_s: float) -> list[Location]:
         """Carry out an order, and return the actors that it concerns. Raises InvalidInput and changes nothing if it is
         refused, and Unavailable if it can be repeated soon."""
-        if isinstance(order, Locate):
+        if isinstance(order, frames.Locate):
             if order.owner in self._owners_s:
                 self._owners_s[order.owner] = now_s
             return self.locate(self.entries if order.names is None else order.names)
         if order.token not in self._tokens:
-            if isinstance(order, Spawn):
+            if isinstance(order, frames.Spawn):
                 self._spawn(order, now_s)
             else:
                 self._stop(order)
@@ -146,9 +128,9 @@ class Directory:
     def expire_owners(self, now_s: float) -> None:
         """Stop the actors of programs that have ended without closing their cluster."""
         for owner in [owner for owner, seen_s in self._owners_s.items() if now_s - seen_s > OWNER_TIMEOUT_S]:
-            self._stop(Stop("", owner=owner))
+            self._stop(frames.Stop("", owner=owner))
 
-    def _spawn(self, order: Spawn, now_s: float) -> None:
+    def _spawn(self, order: frames.Spawn, now_s: float) -> None:
         spec, names = order.spec, [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
         for text in spec.constraints:
             if parse_constraint(text).is_relation:
@@ -188,7 +170,7 @@ class Directory:
             raise Unavailable(f"the actor {name} is still stopping")
         return old is None or not old.is_wanted
 
-    def _stop(self, order: Stop) -> None:
+    def _stop(self, order: frames.Stop) -> None:
         entries = [self.entries[name] for name in order.names if name in self.entries]
         if order.owner:
             self._owners_s.pop(order.owner, None)
@@ -225,27 +207,27 @@ class Directory:
         self.waits_for.pop(entry.name, None)
         self._save(entry)
 
-    def on_worker(self, executor_id: str, message: FromWorker, now_s: float) -> ToWorker:
+    def on_worker(self, executor_id: str, message: frames.FromWorker, now_s: float) -> frames.ToWorker:
         """Return the answer to a message from the worker `executor_id`."""
         entry = self.launched.get(message.task_id)
         if entry is None or entry.executor_id != executor_id:
-            return Fence(message.task_id, "it was replaced by another incarnation")
-        if isinstance(message, Lookup):
-            return Found(message.task_id, message.number, self.locate(message.names))
+            return frames.Fence(message.task_id, "it was replaced by another incarnation")
+        if isinstance(message, frames.Lookup):
+            return frames.Found(message.task_id, message.number, self.locate(message.names))
         commit = int(self._records.get(_COMMIT + entry.name, b"0"))
         if message.changes and message.commit == commit + 1:
             if text := self._commit(entry, message):
-                return Fence(message.task_id, text)
+                return frames.Fence(message.task_id, text)
             commit += 1
         self._not_before_s[entry.name] = now_s + LEASE_S + LEASE_MARGIN_S
         if message.address is not None:
             self._addresses[entry.name] = message.address
-            return Grant(message.task_id, message.sent_s, commit)
+            return frames.Grant(message.task_id, message.sent_s, commit)
         records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
-        start = Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
-        return Grant(message.task_id, message.sent_s, commit, start)
+        start = frames.Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
+        return frames.Grant(message.task_id, message.sent_s, commit, start)
 
-    def _commit(self, entry: Entry, report: Report) -> str:
+    def _commit(self, entry: Entry, report: frames.Report) -> str:
         """Store a commit, or return why there is no room for it."""
         sizes, prefix = self._state[entry.name], f"{_STATE}{entry.name}/"
         growth_bytes = sum(record_bytes(prefix + key, new) - sizes.get(key, 0) for key, new in report.changes.items())

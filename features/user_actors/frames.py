@@ -9,7 +9,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from ...protocol.resources.bundle import Resources
-from ..calls.lane.frames import Position
+from ..calls.lane import Position
 
 MAX_MESSAGE_BYTES = 8 << 20
 """Limit on the arguments of one call, and on one result."""

@@ -19,19 +19,9 @@ from ...protocol.messages.values import Command, Demand, ExecutorInfo, Offer, St
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Source, TaskState, is_terminal, must_be_killed
 from ..jobs.service.copies import is_over
+from . import frames
 from .directory import LEASE_MARGIN_S, Directory, Entry
-from .frames import (
-    LEASE_S,
-    Assignment,
-    FromWorker,
-    Locate,
-    Name,
-    Order,
-    Remind,
-    Show,
-    Spawn,
-    encode,
-)
+from .frames import LEASE_S, Assignment, Name, encode
 
 WORKER = Command(("/bin/sh", "-c", f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.actor_worker'))
 WORKER_RESOURCES = Resources.of(mem=48)
@@ -46,8 +36,8 @@ IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
 MAX_SHAPES = 20
 """Limit on the kinds of waiting actors that are declared as demand."""
-_ORDERS = msgspec.json.Decoder(Order | Show)
-_FROM_WORKER = msgspec.msgpack.Decoder(FromWorker)
+_ORDERS = msgspec.json.Decoder(frames.Order | frames.Show)
+_FROM_WORKER = msgspec.msgpack.Decoder(frames.FromWorker)
 
 
 class NamespaceSpec(msgspec.Struct, frozen=True):
@@ -82,7 +72,7 @@ class ActorSupervisor(Framework):
         if launched := self.directory.launched:
             self.reconcile({task_id: entry.agent_id for task_id, entry in launched.items()})
         for task_id, entry in launched.items():
-            self.message(entry.agent_id, entry.executor_id, encode(Remind(task_id)))
+            self.message(entry.agent_id, entry.executor_id, encode(frames.Remind(task_id)))
         self._declared, self._unheard = None, dict.fromkeys(launched)
         self.set_timer("unheard", LEASE_S + LEASE_MARGIN_S)
         self.set_timer("act", 0)
@@ -90,14 +80,14 @@ class ActorSupervisor(Framework):
     def on_instruction(self, instruction: Instruction) -> None:
         try:
             order = _ORDERS.decode(instruction.data)
-            if isinstance(order, Show):
+            if isinstance(order, frames.Show):
                 actors = [one.info for one in self.directory.locate(self.directory.entries)]
                 self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
                 return
-            if isinstance(order, Spawn) and order.role != self.roles[0]:
+            if isinstance(order, frames.Spawn) and order.role != self.roles[0]:
                 text = f"{self.name} has the role {self.roles[0]!r}, not {order.role!r}"
                 raise InvalidInput(f"role: {text}; name that role, or use another namespace")
-            locations = self.directory.obey(order, self.now_s)
+            locations = self.directory.execute(order, self.now_s)
         except (msgspec.DecodeError, UnicodeDecodeError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
         except Unavailable as error:
@@ -105,7 +95,7 @@ class ActorSupervisor(Framework):
         else:
             self._used_s = self.now_s
             self.answer(instruction, data=msgspec.json.encode({"locations": locations}))
-            if not isinstance(order, Locate):
+            if not isinstance(order, frames.Locate):
                 self.set_timer("act", 0)
 
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:

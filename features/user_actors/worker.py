@@ -1,4 +1,11 @@
-"""A worker: the process that runs one or more incarnations, as an executor of their supervisor."""
+"""A worker: the process that runs one or more incarnations, as an executor of their supervisor.
+
+An incarnation is one start of an actor: it obtains its state and lease, runs its turns, commits, and ends without
+losing a call.
+
+Two rules keep an incarnation that was replaced harmless. The supervisor commits only for the current incarnation. And
+an incarnation runs turns only under a lease, whose end the supervisor awaits before it starts the next incarnation.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +20,244 @@ from ...actors.executor import Executor
 from ...protocol.ids import TaskId
 from ...protocol.messages.values import Task
 from ...protocol.task_state import TaskState
-from .frames import REPLIES, REQUESTS, Assignment, FromWorker, ToWorker, encode
-from .incarnation import Incarnation, Observer, Platform
+from . import frames
+from .api import Actor
+from .caller import TICK_S, Call, Caller
+from .frames import LEASE_S, REPLIES, REQUESTS, Assignment, LaneAddress, WireCall, encode
+from .state import DurableState
+from .turns import Mailbox, Turns
+
+RENEW_S = LEASE_S / 5
+FIRST_REPEAT_S, MAX_REPEAT_S = 0.25, 2.0
+"""An unanswered report is repeated after this time."""
+SLICE_S = 0.002
+"""After running turns this long, an incarnation sends its results and lets its process do other work."""
+MAX_SLICE_TURNS = 1_000
+MAX_HELD = 20_000
+"""No turn starts while this many outputs wait for a commit."""
+FINISH_S = 2.0
+"""How long an ending incarnation waits for its started handlers, its last commit and its own calls."""
+FAREWELL_S = 1.0
+"""How long it then waits for its callers to confirm which of their calls have started."""
+
+
+class Platform(Protocol):
+    """What incarnations need from their process. Frames may be lost."""
+
+    @property
+    def address(self) -> LaneAddress: ...
+    def send(self, address: LaneAddress, frame: bytes) -> None: ...
+    def hang_up(self, address: LaneAddress) -> None: ...
+    def reply(self, peer: bytes, frame: bytes) -> None: ...
+    def load(self, code: bytes) -> type[Actor]: ...
+    def describe(self, error: BaseException) -> str: ...
+    def log(self, text: str) -> None: ...
+    def is_own_thread(self) -> bool: ...
+
+    def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes) -> Any: ...
+
+    def clock_s(self) -> float:
+        """Return seconds since 1970, never going back. Unlike an executor's `now_s`, it advances during a handler."""
+        ...
+
+    def run_blocking(self, task_id: str, call: Callable[[], Any], done: Callable[[Any, Any], None]) -> None:
+        """Run `call` elsewhere, then pass `partial(done, result, exception)` to `Worker.on_finished`."""
+
+
+class Observer(Protocol):
+    """Sees what incarnations do; the simulator's invariants are one."""
+
+    def on_loaded(self, incarnation: Incarnation) -> None: ...
+    def on_turn(self, incarnation: Incarnation) -> None: ...
+    def on_committed(self, incarnation: Incarnation) -> None: ...
+    def on_call(self, incarnation: Incarnation, channel: str, call: WireCall) -> None: ...
+
+
+class Incarnation:
+    """The incarnation that runs as the task `task_id`. Call `advance` after each event, and at `due_s`."""
+
+    def __init__(
+        self,
+        task_id: str,
+        assignment: Assignment,
+        rng: random.Random,
+        platform: Platform,
+        to_supervisor: Callable[[frames.FromWorker], None],
+        observer: Observer | None = None,
+    ) -> None:
+        self.task_id = task_id
+        self.assignment = assignment
+        self.due_s = 0.0
+        self.ended: tuple[TaskState, str] | None = None
+        """Set when the incarnation is over, to the last state of its task and the reason."""
+        self.state = DurableState({}, assignment.epoch)
+        self.send, self.hang_up, self.log = platform.send, platform.hang_up, platform.log
+        self.describe, self.is_own_thread = platform.describe, platform.is_own_thread
+        self.make_array = platform.make_array
+        self._rng = rng
+        self._platform = platform
+        self._to_supervisor = to_supervisor
+        self._observer = observer
+        self._on_call = None if observer is None else partial(observer.on_call, self)
+        self._mailbox = Mailbox(task_id, platform.reply)
+        self._caller = Caller(task_id, self)
+        self._turns: Turns | None = None
+        self._now_s = self._lease_s = self._report_s = self._tick_s = 0.0
+        self._repeat_s = FIRST_REPEAT_S
+        #: Why the incarnation ends, and until when it may finish its work or take leave of its callers.
+        self._ending: tuple[TaskState, str] | None = None
+        self._deadline_s = 0.0
+        self._is_closed = self._has_backlog = False
+
+    # -- events -------------------------------------------------------------------------------------------------------
+
+    def on_request(self, peer: bytes, request: frames.Request, now_s: float) -> None:
+        if self._turns is not None:
+            self._mailbox.on_request(peer, request, now_s)
+            self.state.settle(request.channel, request.settled)
+
+    def on_reply(self, reply: frames.Reply, size_bytes: int, now_s: float) -> None:
+        self._caller.on_reply(reply, size_bytes, now_s)
+
+    def on_supervisor(self, message: frames.ToWorker, now_s: float) -> None:
+        self._now_s = now_s
+        if isinstance(message, frames.Grant):
+            self._on_grant(message)
+        elif isinstance(message, frames.Found):
+            self._caller.on_found(message.number, message.locations, now_s)
+        elif isinstance(message, frames.Fence):
+            self._ending = (TaskState.FAILED, message.reason)
+            self._close(message.reason)
+        else:
+            self._report_s = now_s
+
+    def kill(self, now_s: float, grace_s: float) -> None:
+        """Start no further call, and end as KILLED within `grace_s`, if that suffices for the farewell."""
+        if self._ending is None:
+            self._ending = (TaskState.KILLED, "it was asked to end")
+            self._deadline_s = now_s + min(FINISH_S, max(grace_s - FAREWELL_S, grace_s / 2))
+
+    def advance(self, now_s: float, is_timer: bool) -> None:
+        """Do all work that is possible now, for about SLICE_S, and set `due_s`."""
+        self._now_s, has_lease = now_s, now_s < self._lease_s
+        # A backlog continues only by timer. A slice for each frame would keep the process from its other messages.
+        has_more = self._has_backlog = (self._has_backlog and not is_timer) or self._run_turns()
+        now_s = self._now_s
+        if self._ending is not None:
+            self._advance_shutdown(self._ending)
+        if not self._is_closed and (self.state.begin_commit() or now_s >= self._report_s):
+            self._report()
+        if now_s >= self._tick_s:
+            self._tick_s = now_s + TICK_S
+            self._caller.on_tick(now_s)
+            has_more |= self._turns is not None and self._turns.has_runnable and self._may_run()
+        self._caller.flush(now_s)
+        if has_lease or self._is_closed:  # silence makes callers ask the supervisor for a successor
+            self._mailbox.flush()
+        self.due_s = now_s if has_more else self._next_due_s()
+
+    def _next_due_s(self) -> float:
+        due_s = self._deadline_s if self._is_closed else self._report_s
+        if self._caller.is_busy or self._ending is not None:
+            due_s = min(due_s, self._tick_s)
+        if self._turns is not None and self._may_run() and (timer_s := self._turns.next_timer_s) is not None:
+            due_s = min(due_s, timer_s)
+        return due_s
+
+    # -- turns --------------------------------------------------------------------------------------------------------
+
+    def _may_run(self) -> bool:
+        return self._now_s < self._lease_s and self.state.held < MAX_HELD and not self._is_closed
+
+    def _run_turns(self) -> bool:
+        """Run turns. Returns whether the slice ended before the work did."""
+        turns, clock_s = self._turns, self._platform.clock_s
+        if turns is None or turns.ending is not None or not self._may_run():
+            return False
+        turns.queue_due_timers(self._now_s)
+        end_s = self._now_s + SLICE_S
+        for _ in range(MAX_SLICE_TURNS):
+            if not turns.run_one(self._now_s, self._ending is None, self._on_call):
+                return False
+            self._now_s = clock_s()
+            if self._observer is not None:
+                self._observer.on_turn(self)
+            if self._note_own_end(turns):
+                return False
+            if self._now_s > end_s or self._now_s >= self._lease_s:
+                break
+        return True
+
+    def _note_own_end(self, turns: Turns) -> bool:
+        if turns.ending is None:
+            return False
+        is_normal, reason = turns.ending
+        if not is_normal:
+            self.log(f"the actor {self.assignment.name} has crashed:\n{reason}")
+        self._deadline_s = self._now_s + FINISH_S if self._ending is None else self._deadline_s
+        self._ending = (TaskState.FINISHED if is_normal else TaskState.FAILED, reason)
+        return True
+
+    def _advance_shutdown(self, ending: tuple[TaskState, str]) -> None:
+        turns = self._turns
+        if not self._is_closed:
+            awaits = turns is not None and turns.ending is None and turns.awaits
+            if self._now_s >= self._deadline_s or (self.state.is_clean and not awaits and not self._caller.pending):
+                self._close(ending[1])
+        if self._is_closed and (self._now_s >= self._deadline_s or not self._mailbox.sessions):
+            self.ended = ending
+
+    def _close(self, reason: str) -> None:
+        if not self._is_closed:
+            self._is_closed, self._deadline_s = True, self._now_s + FAREWELL_S
+            if self._turns is not None:
+                self._turns.close()
+            self._caller.close(self._now_s, f"its caller {self.assignment.name} has ended")
+            self._mailbox.close(reason)
+
+    # -- the supervisor -----------------------------------------------------------------------------------------------
+
+    def _report(self) -> None:
+        state, address = self.state, None if self._turns is None else self._platform.address
+        self._to_supervisor(frames.Report(self.task_id, self._now_s, address, state.committed + 1, state.in_flight))
+        self._report_s = self._now_s + self._repeat_s
+        self._repeat_s = min(MAX_REPEAT_S, 2 * self._repeat_s)
+
+    def _on_grant(self, grant: frames.Grant) -> None:
+        if self._is_closed:
+            return
+        self._lease_s = max(self._lease_s, grant.sent_s + LEASE_S)
+        self.state.on_committed(grant.commit)
+        if self._observer is not None and self._turns is not None:
+            self._observer.on_committed(self)
+        if self._turns is not None and not self.state.in_flight:
+            self._report_s, self._repeat_s = self._lease_s - LEASE_S + RENEW_S, FIRST_REPEAT_S
+            self._mailbox.forget_silent(self._now_s)
+        elif self._turns is None and grant.start is not None:
+            self.state = DurableState(grant.start.records, self.assignment.epoch)
+            self._turns = Turns(self.assignment.name, self._rng, self.state, self._mailbox, self)
+            if self._observer is not None:
+                self._observer.on_loaded(self)
+            self._turns.start(partial(self._platform.load, grant.start.code), grant.start.arguments)
+            self._repeat_s = FIRST_REPEAT_S
+            self._report()
+
+    # -- for the caller and the turns ---------------------------------------------------------------------------------
+
+    def look_up(self, number: int, names: tuple[str, ...]) -> None:
+        self._to_supervisor(frames.Lookup(self.task_id, number, names))
+
+    def submit(self, call: Call) -> None:
+        self._caller.submit(call, self._now_s)
+
+    def run_blocking(self, call: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
+        self._platform.run_blocking(self.task_id, call, done)
+
 
 IDLE_S = 2.0
 """A shared worker ends after this time without an actor."""
 MAX_STATUS_CHARS = 500
-_TO_WORKER = msgspec.msgpack.Decoder(ToWorker)
+_TO_WORKER = msgspec.msgpack.Decoder(frames.ToWorker)
 _IDLE = "/idle"
 
 
@@ -27,7 +265,7 @@ class WorkerHost(Protocol):
     """What a `Worker` needs besides its platform."""
 
     def set_timer(self, name: str, delay_s: float) -> None: ...
-    def to_supervisor(self, message: FromWorker) -> None: ...
+    def to_supervisor(self, message: frames.FromWorker) -> None: ...
     def on_ended(self, task_id: str, state: TaskState, reason: str) -> None: ...
 
 
@@ -52,7 +290,7 @@ class Worker:
             incarnation.kill(self._clock_s(), grace_s)
             self._advance(incarnation)
 
-    def on_supervisor(self, message: ToWorker) -> None:
+    def on_supervisor(self, message: frames.ToWorker) -> None:
         if incarnation := self.incarnations.get(message.task_id):
             incarnation.on_supervisor(message, self._clock_s())
             self._advance(incarnation)
@@ -158,7 +396,7 @@ class ActorExecutor(Executor):
         elif self.worker is not None:
             self.worker.on_timer(name)
 
-    def to_supervisor(self, message: FromWorker) -> None:
+    def to_supervisor(self, message: frames.FromWorker) -> None:
         self.message(encode(message))
 
     def on_ended(self, task_id: str, state: TaskState, reason: str) -> None:

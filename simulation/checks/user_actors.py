@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ...features.user_actors.frames import WireCall
-from ...features.user_actors.incarnation import Incarnation
+from ...features.user_actors.worker import Incarnation
 from ..cluster.cluster import SimCluster
 from ..world.world import InvariantViolation
 

@@ -15,11 +15,10 @@ from ...features.user_actors.caller import Call
 from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
 from ...features.user_actors.cluster import BaseCluster, ClassTable
 from ...features.user_actors.frames import LaneAddress
-from ...features.user_actors.incarnation import Observer
 from ...features.user_actors.shell.arrays import make_array
 from ...features.user_actors.supervisor import WORKER, NamespaceSpec
 from ...features.user_actors.turns import Promise
-from ...features.user_actors.worker import ActorExecutor, Worker
+from ...features.user_actors.worker import ActorExecutor, Observer, Worker
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, Node, Principal, address, local, node_of
 from ...protocol.messages.base import Message

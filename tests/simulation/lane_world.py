@@ -17,13 +17,20 @@ from msgspec.msgpack import decode, encode
 
 from mesos_actor.actors.callbacks import Callbacks
 from mesos_actor.actors.executor import Executor, ExecutorActor
-from mesos_actor.features.calls.lane.frames import MAX_FRAME_BYTES, STARTED, Payload, Reply, Request, entry_end
-from mesos_actor.features.calls.lane.receiver import OVERDUE_S, Receiver
+from mesos_actor.features.calls.lane import (
+    MAX_FRAME_BYTES,
+    OVERDUE_S,
+    STARTED,
+    Payload,
+    Receiver,
+    Reply,
+    Request,
+    entry_end,
+)
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.framework import CallableFramework, Submitted
-from mesos_actor.features.calls.shell.loans import UNREAD, Returned
-from mesos_actor.features.calls.shell.state import Call
+from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
 from mesos_actor.protocol.ids import ExecutorId, TaskId
 from mesos_actor.protocol.messages.scheduler import Posted
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Task

@@ -8,13 +8,11 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.calls.lane.frames import PIECE_BYTES, JournalReader
-from mesos_actor.features.calls.lane.receiver import Receiver
-from mesos_actor.features.calls.lane.sender import Sender
+from mesos_actor.features.calls.lane import PIECE_BYTES, JournalReader, Receiver, Sender
 from mesos_actor.features.calls.shell import leases as leases_module
 from mesos_actor.features.calls.shell.framework import UNREACHABLE_WAIT_S, Closing
 from mesos_actor.features.calls.shell.leases import LEASE, Leases
-from mesos_actor.features.calls.shell.loans import Returned
+from mesos_actor.features.calls.shell.state import Returned
 from mesos_actor.features.calls.shell.wire import ENDED
 from mesos_actor.testing import Chances, SeededPlan
 from tests.simulation.lane_world import LaneWorld, SimWorker, wake

@@ -33,7 +33,7 @@ from ....runtime.logs import Log
 from ....runtime.session import run
 from ....transport.lane import LaneDialer
 from ....transport.security import user_key_dir
-from ..lane.frames import MAX_FRAME_BYTES
+from ..lane import MAX_FRAME_BYTES
 from .content import CallContent
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
@@ -161,11 +161,11 @@ class ClusterExecutor(Executor):
         end_s = None if timeout is None else time.monotonic() + timeout
         items: Iterator[tuple[Any, ...]] = zip(*iterables, strict=False)
         if chunksize == 1:
-            return self._ahead(fn, items, end_s, buffersize)
+            return self._submit_ahead(fn, items, end_s, buffersize)
         chunks = ((chunk,) for chunk in iter(lambda: list(itertools.islice(items, chunksize)), []))
-        return itertools.chain.from_iterable(self._ahead(partial(apply_to_chunk, fn), chunks, end_s, buffersize))
+        return itertools.chain.from_iterable(self._submit_ahead(partial(apply_to_chunk, fn), chunks, end_s, buffersize))
 
-    def _ahead(
+    def _submit_ahead(
         self, fn: Callable[..., Any], items: Iterator[tuple[Any, ...]], end_s: float | None, buffersize: int | None
     ) -> Iterator[Any]:
         function = PickledFunction(fn, self._functions.modules).call

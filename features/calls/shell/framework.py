@@ -9,8 +9,9 @@ worker's sandbox, which is read from the agent piece by piece.
 
 from __future__ import annotations
 
+import json
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -25,30 +26,78 @@ from ....protocol.messages.values import ExecutorInfo, Offer, Status, Task
 from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
-from ..lane.frames import MAX_WINDOW_CALLS, Reply
+from ..lane import MAX_WINDOW_CALLS, Reply
+from . import wire
 from .content import CallContent
 from .leases import Leases
-from .links import TICK_S, Dialer, Links, Received
-from .loans import Borrower, Returned
 from .reads import MAX_READ_ATTEMPTS, PIECE_BYTES, READ, READ_RETRY_S, CallReads
-from .state import Call, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
-from .waits import WAITS, CallWaits
-from .wire import (
-    ADDRESS,
-    BEGUN,
-    ENDED,
-    FAILURE,
-    FILE,
-    FORGET,
-    RELAYED,
-    VALUE,
-    WRONG_PYTHON,
-    FileNote,
-    LaneAddress,
-    Wanted,
-    begun_line,
-)
-from .workers import Workers
+from .state import Borrower, Call, Returned, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
+from .wire import FileNote, LaneAddress, Wanted, begun_line
+from .workers import TICK_S, Dialer, Links, Received, Workers
+
+WAITS = "waits"
+"""Name of the timer and of the query to the master."""
+FIRST_LOOK_S = 5.0
+NEXT_LOOK_S = 30.0
+"""Interval between checks after the first. The reason is reported again only if it changes."""
+
+
+class CallWaits:
+    """Finds out why the calls of `framework` wait. They need `wanted` on one agent; `tell` reports the reason."""
+
+    def __init__(self, framework: Framework, wanted: Resources, masters: str, tell: Callable[[str], None]) -> None:
+        self._framework = framework
+        self._wanted = wanted
+        self._masters = masters
+        self._tell = tell
+        self._waiting = False
+        self._told = ""
+
+    def set_waiting(self, waiting: bool) -> None:
+        """Record whether calls are queued while none is running."""
+        if waiting != self._waiting:
+            self._waiting = waiting
+            self._told = ""
+            if waiting:
+                self._framework.set_timer(WAITS, FIRST_LOOK_S)
+            else:
+                self._framework.cancel_timer(WAITS)
+
+    def on_timer(self) -> None:
+        """Look for the reason why calls are still waiting."""
+        self._framework.set_timer(WAITS, NEXT_LOOK_S)
+        if self._framework.connected:
+            self._framework.query("agents", {"state": "active"}, WAITS)
+        else:
+            self._report(
+                f"no master answers at {self._masters}; is one running (mesos-actor start), and is this its key?"
+            )
+
+    def on_agents(self, rows: Iterable[str]) -> None:
+        """Report the reason, given the list of active agents."""
+        if not self._waiting:
+            return
+        agents = [json.loads(row)["resources"] for row in rows]
+        if not agents:
+            self._report("there is no agent; start one with: mesos-actor start --masters HOST:PORT --as agent")
+        elif any(_resources_of(agent).take(self._wanted) is not None for agent in agents):
+            self._report(f"all agents are in use; see: mesos-actor why {self._framework.framework_id}")
+        else:
+            largest = max(agents, key=lambda agent: (agent.get("cpus", 0), agent.get("mem", 0)))
+            self._report(
+                f"no agent is big enough: a call takes {self._wanted} with its worker, the largest agent has "
+                f"{_resources_of(largest)}; give the executor smaller `cpus` and `mem_mb`"
+            )
+
+    def _report(self, why: str) -> None:
+        if why != self._told:
+            self._told = why
+            self._tell(f"no call runs yet: {why}")
+
+
+def _resources_of(amounts: dict[str, int | float | str]) -> Resources:
+    return Resources.parse(";".join(f"{name}:{amount}" for name, amount in amounts.items()))
+
 
 MAX_STARTS = 10
 """Maximum launches of a call that never starts. It then fails with the cluster's last error."""
@@ -96,7 +145,7 @@ class _LostCall(NamedTuple):
 
 class CallableFramework(Framework):
     """Schedules calls on workers. `share` is the resources of one call; `worker` is the template for executors.
-    Without a `dialer` for the lane, every call is a task. For the `borrower`, see loans.py."""
+    Without a `dialer` for the lane, every call is a task. For the `borrower`, see state.py."""
 
     failover_timeout_s = 60
     """Lets calls survive a master restart or a short network partition."""
@@ -142,7 +191,7 @@ class CallableFramework(Framework):
         self.lost_calls: dict[str, _LostCall] = {}
         #: Task id -> status, for calls and leases whose latest state is UNREACHABLE.
         self.unreachable_tasks: dict[str, Status] = {}
-        self.resting = False
+        self.is_suppressed = False
         #: Whether calls were left over from the last offer because one message holds no more.
         self.cut_short = False
         self.anything_ran = False
@@ -183,12 +232,12 @@ class CallableFramework(Framework):
         self.leases.dispatch()
         if not (self.waiting or self.launched or self.closing):
             self.leases.lend()
-        self._wake_up()
-        self._rest_if_idle()
+        self._revive_if_needed()
+        self._suppress_if_idle()
         if not self.ticking and (self.workers or self.leases.live or self.leases.ended):
             self.ticking = True
             self.set_timer(TICK, TICK_S)
-        self.waits.see(bool(self.waiting) and not self.launched and not self.leases.live)
+        self.waits.set_waiting(bool(self.waiting) and not self.launched and not self.leases.live)
         if self.closing and not (
             self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.leases.busy()
         ):
@@ -196,22 +245,22 @@ class CallableFramework(Framework):
             self.stop()
 
     def on_registered(self, framework_id: str) -> None:
-        self.resting = False
-        self._rest_if_idle()
+        self.is_suppressed = False
+        self._suppress_if_idle()
 
-    def _wants(self) -> bool:
+    def _needs_offers(self) -> bool:
         leases = self.leases
         return len(self.waiting) > len(leases.imminent) and len(self.launched) + leases.count() < self.max_workers
 
-    def _wake_up(self) -> None:
-        if self.resting and self._wants():
-            self.resting = False
+    def _revive_if_needed(self) -> None:
+        if self.is_suppressed and self._needs_offers():
+            self.is_suppressed = False
             self.revive()
 
-    def _rest_if_idle(self) -> None:
+    def _suppress_if_idle(self) -> None:
         """Suppress offers while no call is queued, so that other frameworks get them."""
-        if not self._wants() and not self.resting and self.connected:
-            self.resting = True
+        if not self._needs_offers() and not self.is_suppressed and self.connected:
+            self.is_suppressed = True
             self.suppress()
 
     # -- calls go out -----------------------------------------------------------------------------------------------
@@ -231,7 +280,7 @@ class CallableFramework(Framework):
         tasks: list[Task] = []
         free, room = offer.resources, MAX_TASKS_BYTES
         self.cut_short = False
-        while self._wants():
+        while self._needs_offers():
             worker, rest = self.workers.with_free_slot(offer.agent_id, free)
             share = rest.take(self.share) if worker is not None else None
             if worker is None or share is None:
@@ -269,10 +318,10 @@ class CallableFramework(Framework):
         self.workers.draining = {offer.agent_id for offer in offers if offer.draining}
 
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
-        if data[:1] == ADDRESS:
+        if data[:1] == wire.ADDRESS:
             if worker := self.workers.get(agent_id, executor_id):
                 self.links.on_address(worker, msgspec.msgpack.decode(data[1:], type=LaneAddress))
-        elif data[:1] == RELAYED:
+        elif data[:1] == wire.RELAYED:
             reply = _REPLIES.decode(data[1:])
             if (lease := self.leases.live.get(reply.task_id)) and lease.worker.info.executor_id == executor_id:
                 self.leases.on_reply(lease.worker, reply)
@@ -323,20 +372,20 @@ class CallableFramework(Framework):
 
     def _end(self, call: Call, status: Status) -> None:
         kind = status.data[:1]
-        if kind in (VALUE, FAILURE):
+        if kind in (wire.VALUE, wire.FAILURE):
             self.anything_ran = True
             self.settle(call.number, (status.data,), "")
-        elif kind == FILE:
+        elif kind == wire.FILE:
             self.anything_ran = True
             self.fetch(call, call.worker, status)
-        elif kind == WRONG_PYTHON:
+        elif kind == wire.WRONG_PYTHON:
             self._refuse_agent(call, status)
         elif status.state is TaskState.ERROR:
             self.settle(call.number, (), f"the cluster refused the call: {status.message or status.reason}")
         elif never_arrived(call, status) and call.starts < MAX_STARTS:
-            self._again(call)
-        elif (status.state is TaskState.FAILED or is_forgotten(status)) and kind != ENDED and status.container_id:
-            self._ask_whether_begun(_LostCall(call, status, 0))
+            self._requeue(call)
+        elif (status.state is TaskState.FAILED or is_forgotten(status)) and kind != wire.ENDED and status.container_id:
+            self._check_whether_begun(_LostCall(call, status, 0))
         else:
             self.lose(call, status)
 
@@ -346,7 +395,7 @@ class CallableFramework(Framework):
         if evicted or call.lost - call.evictions < self.retries:
             call.lost += 1
             call.evictions += evicted
-            self._again(call)
+            self._requeue(call)
         else:
             self.settle(call.number, (), why_lost(status))
 
@@ -356,9 +405,9 @@ class CallableFramework(Framework):
             if not call.lost:  # a call that is being retried has started before
                 self.submitter.unclaim(call.number, cancel=self.dropping)
             if call.lost or not self.dropping:
-                self._again(call)
+                self._requeue(call)
 
-    def _again(self, call: Call) -> None:
+    def _requeue(self, call: Call) -> None:
         """Put the call at the front of the queue, or fail it if the submitter has terminated its calls."""
         if self.terminated:
             self.settle(call.number, (), "the workers were terminated")
@@ -369,7 +418,7 @@ class CallableFramework(Framework):
     def _refuse_agent(self, call: Call, status: Status) -> None:
         """Stop using an agent whose Python cannot read our pickles. Other agents may still work."""
         self.refused[status.agent_id] = status.data[1:].decode("utf-8", "replace")
-        self._again(call)
+        self._requeue(call)
         self.set_timer("refusal", REFUSAL_WAIT_S)
 
     def on_executor_lost(
@@ -380,14 +429,14 @@ class CallableFramework(Framework):
 
     # -- calls that perhaps never began -----------------------------------------------------------------------------
 
-    def _ask_whether_begun(self, lost: _LostCall) -> None:
+    def _check_whether_begun(self, lost: _LostCall) -> None:
         """Check whether a lost call had started. A worker's sandbox remains for a while after it exits."""
         status = lost.status
         if lost.attempts >= MAX_READ_ATTEMPTS:
             self._settle_lost_call(status.task_id, True)
             return
         self.lost_calls[status.task_id] = lost._replace(attempts=lost.attempts + 1)
-        self.read_file(status, BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
+        self.read_file(status, wire.BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
         self.set_timer(f"{LOST_CALL_TIMER}{status.task_id}", READ_RETRY_S)
 
     def _on_begun(self, file: FileData) -> None:
@@ -409,7 +458,7 @@ class CallableFramework(Framework):
         if begun or lost.call.starts >= MAX_STARTS:
             self.lose(lost.call, lost.status)
         else:
-            self._again(lost.call)
+            self._requeue(lost.call)
         self._advance()
 
     # -- long results -----------------------------------------------------------------------------------------------
@@ -418,7 +467,7 @@ class CallableFramework(Framework):
         """Settle a call whose result is in the file that `status` names."""
         note = msgspec.msgpack.decode(status.data[1:], type=FileNote)
         if worker and worker.address and self.submitter.settle_from_file(call.number, worker.address, note):
-            self.message(status.agent_id, status.executor_id, FORGET + status.task_id.encode())
+            self.message(status.agent_id, status.executor_id, wire.FORGET + status.task_id.encode())
         else:
             self.reads.fetch(status, note, lambda pieces, error: self.settle(call.number, pieces, error))
 
@@ -443,7 +492,7 @@ class CallableFramework(Framework):
         elif name.startswith(LOST_CALL_TIMER):
             lost = self.lost_calls.get(name.removeprefix(LOST_CALL_TIMER))
             if lost is not None:
-                self._ask_whether_begun(lost)
+                self._check_whether_begun(lost)
         elif name.startswith(UNREACHABLE_TIMER):
             self._give_up_unreachable(name.removeprefix(UNREACHABLE_TIMER))
         elif name.startswith(READ):

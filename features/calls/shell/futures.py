@@ -1,4 +1,9 @@
-"""Tracks the unfinished calls of a `ClusterExecutor`, shared by the submitting threads and the scheduler thread."""
+"""Tracks the unfinished calls of a `ClusterExecutor`, shared by the submitting threads and the scheduler thread.
+
+The **local channel** is a Unix socket to the process of a lent lease (state.py). A call on it wakes one process and one
+thread; on the lane it wakes nine threads. It needs no journal. If the process closes its end before it has read the
+call, Linux reports ECONNRESET, and otherwise the end of the stream (unix(7)).
+"""
 
 from __future__ import annotations
 
@@ -6,23 +11,173 @@ import contextlib
 import itertools
 import mmap
 import os
+import socket
 import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Future
 from concurrent.futures._base import PENDING, RUNNING
 from functools import partial
 from typing import Any, TypeVar
 
+import msgspec
+
+from ....isolation.inside import open_inside
+from ....isolation.launcher.process_tree import boot_id
 from ....protocol.errors import LocalError
 from ....runtime.logs import Log
 from .content import CallContent
 from .framework import CallableFramework, Cancelled, Closing, Submitted
-from .local_channel import LocalChannel, result_file
 from .results import WorkerLost, opened
-from .wire import FileNote, LaneAddress
+from .state import UNREAD, Call, Returned
+from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, channel_name, framed, read_framed
+
+MAX_LOCAL_CALL_BYTES = 32 << 10
+"""Limit on a call that takes the channel. It fits into the socket's buffer, so `submit` never waits for the process."""
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+@contextlib.contextmanager
+def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
+    """Open a file in the results directory of a worker on this host. Raises OSError if it is not visible here."""
+    with contextlib.ExitStack() as descriptors:
+        directory = os.open(address.results_path, os.O_PATH | os.O_DIRECTORY)
+        descriptors.callback(os.close, directory)
+        found = os.fstat(directory)
+        if address.boot_id != boot_id() or (found.st_dev, found.st_ino) != address.results_inode:
+            raise FileNotFoundError(f"{os.fsdecode(address.results_path)} is not the worker's directory")
+        file = open_inside(directory, name, flags)
+        descriptors.callback(os.close, file)
+        yield file
+
+
+class LocalChannel:
+    """The `Borrower` of a real submitter. `settle` completes a call. `post` reaches the scheduler, at most once for
+    each loan, and must not fail: the lease would stay lent."""
+
+    def __init__(self, post: Callable[[Returned], None], settle: Callable[[int, Sequence[bytes], str], None]) -> None:
+        self.calls = 0
+        self.task_id = ""
+        """The lease that was lent last."""
+        self.threads: list[threading.Thread] = []
+        """The threads that read results, one for each connection. They run done-callbacks."""
+        self._post = post
+        self._settle = settle
+        self._boot_id = boot_id()
+        self._lock = threading.Lock()
+        self._socket: socket.socket | None = None
+        self._modules_name = ""
+        self._takes_calls = False
+        #: The call that the process has now.
+        self._call: Call | None = None
+        #: Whether `Returned` was posted for this loan.
+        self._returned = False
+
+    # -- in the scheduler's thread ----------------------------------------------------------------------------------
+
+    def is_near(self, address: LaneAddress) -> bool:
+        return address.boot_id == self._boot_id
+
+    def lend(self, task_id: str, address: LaneAddress, modules_name: str) -> bool:
+        with self._lock:
+            if task_id != self.task_id:
+                self._hang_up()
+                self.task_id, self._modules_name = task_id, modules_name
+                self._socket = self._connect(task_id, address)
+            self._takes_calls, self._returned = self._socket is not None, False
+            return self._takes_calls
+
+    def recall(self, has_ended: bool) -> bool:
+        with self._lock:
+            self._takes_calls = False
+            if has_ended:
+                self._hang_up()
+            return self._call is None and not self._returned
+
+    def close(self) -> None:
+        """Close the connection, and wait until its last call is settled or returned."""
+        self.recall(has_ended=True)
+        for thread in self.threads:
+            thread.join()
+
+    def _connect(self, task_id: str, address: LaneAddress) -> socket.socket | None:
+        try:
+            with contextlib.ExitStack() as on_error, result_file(address, channel_name(task_id), os.O_PATH) as file:
+                made = on_error.enter_context(socket.socket(socket.AF_UNIX))
+                made.setblocking(False)
+                made.connect(f"/proc/self/fd/{file}")  # the socket's own path may be too long
+                made.setblocking(True)
+                thread = threading.Thread(target=self._read, args=(made,), name=task_id)
+                thread.start()
+                on_error.pop_all()
+        except (OSError, RuntimeError):  # another user's worker, or a limit here: the lane serves it
+            return None
+        self.threads = [*filter(threading.Thread.is_alive, self.threads), thread]
+        return made
+
+    def _hang_up(self) -> None:
+        """End the connection. Its thread still reads what has arrived, and then closes the socket."""
+        if self._socket is not None:
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+    # -- in a submitting thread -------------------------------------------------------------------------------------
+
+    def send(self, number: int, content: CallContent) -> str:
+        """Send a call to the lent lease, and return its task id. Returns "" if the scheduler must take the call."""
+        if content.size_bytes > MAX_LOCAL_CALL_BYTES or self._lock.locked():  # locked: perhaps under a signal handler
+            return ""
+        message = framed(_encode((number, content.shared, content.arguments)))
+        with self._lock:
+            if (
+                not self._takes_calls
+                or self._call
+                or self._socket is None
+                or content.modules_name != self._modules_name
+            ):
+                return ""
+            try:
+                self._call = Call(number, content)
+                self.calls += 1
+                self._socket.sendall(message, socket.MSG_NOSIGNAL)
+            except ConnectionError:  # not any OSError: a signal handler may raise TimeoutError after the send
+                self._call, self._takes_calls = None, False
+                return ""
+            except BaseException:  # such as Ctrl-C, before or after the send: the process answers or hangs up
+                self._takes_calls = False
+                self._socket.shutdown(socket.SHUT_WR)
+                raise
+            return self.task_id
+
+    # -- in the connection's thread ---------------------------------------------------------------------------------
+
+    def _read(self, connection: socket.socket) -> None:
+        descriptor, result = connection.fileno(), b""
+        while result not in (ENDED, UNREAD):
+            try:
+                result = read_framed(descriptor) or ENDED
+            except OSError as error:
+                result = UNREAD if isinstance(error, ConnectionResetError) else ENDED
+            if call := self._take(connection, result):
+                self._settle(call.number, (result,), "")
+        connection.close()
+
+    def _take(self, connection: socket.socket, result: bytes) -> Call | None:
+        """Return the call that `result` settles, if any. Gives the lease back if the scheduler needs to know."""
+        with self._lock:
+            if connection is not self._socket:
+                return None
+            if result in (ENDED, UNREAD):
+                self._socket = None
+            call, self._call = self._call, None
+            settles = result[:1] in (VALUE, FAILURE)
+            if call is not None and not (settles and self._takes_calls):
+                self._takes_calls, self._returned = False, True
+                self._post(Returned() if settles else Returned(call, result))
+            return call if settles else None
+
 
 TERMINATION_GRACE_S = 5.0
 """From SIGTERM to SIGKILL for calls that the submitter ends."""
@@ -62,7 +217,7 @@ class CallFuture(Future[R]):
                 self._state, self.task_id = PENDING, ""
 
 
-class _Room:
+class _Capacity:
     """Bounds the unfinished calls, in number and in bytes."""
 
     def __init__(self, max_calls: int) -> None:
@@ -96,7 +251,7 @@ class Calls:
     def __init__(self, max_pending: int, log: Log) -> None:
         self._log = log
         self.framework: CallableFramework
-        self._room = _Room(max_pending)
+        self._room = _Capacity(max_pending)
         #: Reentrant, because the garbage collector may call `close` at any point in any thread.
         self._lock = threading.RLock()
         self._numbers = itertools.count()
@@ -122,7 +277,7 @@ class Calls:
 
         self.thread = threading.Thread(target=run_to_end, name=name)
         self.thread.start()
-        _ends_with_the_interpreter(self)
+        _close_at_exit(self)
 
     def join(self) -> None:
         """Wait for the scheduler's end. Before Python 3.13, a `Thread.join` that Ctrl-C interrupts marks the thread as
@@ -137,7 +292,9 @@ class Calls:
         """Waits while there are too many unfinished calls. Raises RuntimeError after `close`, and BrokenExecutor when
         the scheduler has failed."""
         size_bytes = content.size_bytes
-        if not (self._room.take(size_bytes, wait=False) or self._room.take(size_bytes, wait=not self._is_needed())):
+        if not (
+            self._room.take(size_bytes, wait=False) or self._room.take(size_bytes, wait=not self._blocks_other_calls())
+        ):
             raise RuntimeError("too many calls are unfinished, and a done-callback cannot wait for them")
         future: CallFuture[Any] = CallFuture()
         try:
@@ -187,9 +344,9 @@ class Calls:
 
     def in_own_thread(self) -> bool:
         """Whether the caller is in a thread that runs done-callbacks, and so cannot wait for the scheduler's end."""
-        return self._is_needed() or threading.current_thread() in self._opening.copy().values()
+        return self._blocks_other_calls() or threading.current_thread() in self._opening.copy().values()
 
-    def _is_needed(self) -> bool:
+    def _blocks_other_calls(self) -> bool:
         """Whether other calls cannot finish while the caller's thread waits."""
         return threading.current_thread() in (self.thread, *self.channel.threads)
 
@@ -315,15 +472,15 @@ _running: weakref.WeakSet[Calls] = weakref.WeakSet()
 _watch: list[threading.Thread] = []
 
 
-def _ends_with_the_interpreter(calls: Calls) -> None:
+def _close_at_exit(calls: Calls) -> None:
     """Finish submitted calls even if the script exits without `shutdown`, as ProcessPoolExecutor does."""
     _running.add(calls)
     if not _watch or not _watch[0].is_alive():  # the thread does not survive a fork
-        _watch[:] = [threading.Thread(target=_close_at_the_end, name="ClusterExecutor-exit")]
+        _watch[:] = [threading.Thread(target=_close_all, name="ClusterExecutor-exit")]
         _watch[0].start()
 
 
-def _close_at_the_end() -> None:
+def _close_all() -> None:
     """Close all executors at exit. After Ctrl-C, terminate their calls, as with ProcessPoolExecutor."""
     threading.main_thread().join()
     at_prompt = hasattr(sys, "ps1")  # an interactive session also remembers an earlier Ctrl-C

@@ -1,4 +1,4 @@
-"""Schedules calls on leases (lane/), and recovers the calls of a lease that has ended unexpectedly. Pure."""
+"""Schedules calls on leases (lane.py), and recovers the calls of a lease that has ended unexpectedly. Pure."""
 
 from __future__ import annotations
 
@@ -12,14 +12,12 @@ from ....protocol.ids import TaskId
 from ....protocol.messages.containers import FileData
 from ....protocol.messages.values import Status
 from ....protocol.task_state import TaskState
-from ..lane.frames import PIECE_BYTES, Reply, Request
-from ..lane.sender import WINDOW_US, Sender
+from ..lane import PIECE_BYTES, WINDOW_US, Reply, Request, Sender
 from .content import CallContent
-from .links import TICK_S, Links
-from .loans import UNREAD, Borrower, Returned
 from .reads import MAX_READ_ATTEMPTS, READ_RETRY_S
-from .state import Call, Submitter, Worker, is_missing
+from .state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missing
 from .wire import FILE, FORGET, RESULTS, channel_name, result_name
+from .workers import TICK_S, Links
 
 LEASE = "call-lane-"
 """Prefix of a lease's task id. The task id is also the id of the requests that read its journal."""
@@ -233,7 +231,7 @@ class Leases:
             elif lease.quiet_ticks % READ_TICKS == 0:
                 self._ask_agent(lease)
 
-    # -- the loan of an idle lease (loans.py) -----------------------------------------------------------------------
+    # -- the loan of an idle lease (state.py) -----------------------------------------------------------------------
 
     def lend(self) -> None:
         """Lend a lease on the submitter's host, unless one is lent or any has a call."""

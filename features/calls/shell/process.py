@@ -24,21 +24,10 @@ from typing import Any, BinaryIO
 import cloudpickle
 import msgspec
 
-from ..lane.frames import STARTED, Payload, entry_end
-from .files import call_path
-from .framing import framed, read_framed
+from ..lane import STARTED, Payload, entry_end
+from . import wire
 from .results import raised, returned, short_result
-from .wire import (
-    BEGUN,
-    BEGUN_LINE_BYTES,
-    RELEASED,
-    RESULTS,
-    CallData,
-    WorkerSettings,
-    begun_line,
-    channel_name,
-    result_name,
-)
+from .wire import CallData, WorkerSettings, begun_line, call_path, channel_name, framed, read_framed, result_name
 
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
@@ -58,7 +47,7 @@ def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) 
     """Run a task's call. Returns its encoded result and a summary of its exception, empty if there was none."""
     call = _CALLS.decode(data)
     source = call_path(sandbox, task_id) if call.size_bytes else call.pickled
-    return _outcome(source, call.arguments, str(sandbox / RESULTS / Path(task_id).name), settings)
+    return _outcome(source, call.arguments, str(sandbox / wire.RESULTS / Path(task_id).name), settings)
 
 
 def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
@@ -86,16 +75,16 @@ def serve(connection: Connection) -> None:
     """Run calls until the worker has no more."""
     setup = msgspec.msgpack.decode(connection.recv_bytes(), type=Setup)
     sandbox = Path(setup.sandbox)
-    begun = os.open(sandbox / BEGUN, os.O_WRONLY)
+    begun = os.open(sandbox / wire.BEGUN, os.O_WRONLY)
     os.register_at_fork(after_in_child=connection.close)
-    local = _LocalServer(f"{setup.sandbox}/{RESULTS}/", setup.settings)
+    local = _LocalServer(f"{setup.sandbox}/{wire.RESULTS}/", setup.settings)
     os.register_at_fork(after_in_child=local.close)  # a child's copy would hide that a call was never read
     own_pid = os.getpid()
     for task_id, data in _calls(connection):
-        os.pwrite(begun, begun_line(task_id), setup.slot * BEGUN_LINE_BYTES)
+        os.pwrite(begun, begun_line(task_id), setup.slot * wire.BEGUN_LINE_BYTES)
         if _CALLS.decode(data).lease:
             _serve_lease(task_id, setup, local, *(_descriptor(connection) for _ in range(3)))
-            result, line = RELEASED, ""
+            result, line = wire.RELEASED, ""
         else:
             result, line = outcome(task_id, data, sandbox, setup.settings)
         del data
@@ -122,8 +111,8 @@ def _descriptor(connection: Connection) -> int:
 
 
 def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: int) -> None:
-    """Run a lease's calls until the worker ends it. `LeaseRunner` in lane_server.py describes the descriptors."""
-    results, own_pid, pickled = f"{setup.sandbox}/{RESULTS}/", os.getpid(), b""
+    """Run a lease's calls until the worker ends it. `LeaseRunner` in worker.py describes the descriptors."""
+    results, own_pid, pickled = f"{setup.sandbox}/{wire.RESULTS}/", os.getpid(), b""
     with (
         open(descriptors[0], "rb", buffering=0) as channel,
         open(descriptors[1], "rb", buffering=0) as permits,
@@ -158,7 +147,7 @@ def _permitted_calls(channel: int, permits: BinaryIO, journal: BinaryIO, local: 
 
 
 class _LocalServer:
-    """The process's end of the local channel (local_channel.py): for each lease, a socket in the directory `results`,
+    """The process's end of the local channel (futures.py): for each lease, a socket in the directory `results`,
     which only this user and root can open."""
 
     def __init__(self, results: str, settings: WorkerSettings) -> None:

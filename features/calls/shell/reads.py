@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from ....actors.framework import Framework
@@ -28,20 +29,17 @@ Done = Callable[[Sequence[bytes], str], None]
 """Called with `(pieces, error)`: the whole content, or the reason why the read failed."""
 
 
-class _Read:
+class _Read(msgspec.Struct, eq=False):
     """The transfer of one file. `asked_bytes` is the end of the range requested so far."""
 
-    __slots__ = ("asked_bytes", "attempts", "done", "error", "pieces", "size_bytes", "status", "taken_bytes")
-
-    def __init__(self, status: Status, size_bytes: int, done: Done) -> None:
-        self.status = status
-        self.size_bytes = size_bytes
-        self.done = done
-        self.pieces: list[bytes] = []
-        self.asked_bytes = 0
-        self.taken_bytes = 0
-        self.attempts = 0
-        self.error = "no answer"
+    status: Status
+    size_bytes: int
+    done: Done
+    pieces: list[bytes] = []
+    asked_bytes: int = 0
+    taken_bytes: int = 0
+    attempts: int = 0
+    error: str = "no answer"
 
 
 class CallReads:

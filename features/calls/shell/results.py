@@ -15,8 +15,7 @@ from typing import Any, BinaryIO
 import cloudpickle
 import msgspec
 
-from .snapshot import SCALARS
-from .wire import FAILURE, FILE, VALUE, Failure, FileNote, WorkerSettings
+from .wire import FAILURE, FILE, SCALARS, VALUE, Failure, FileNote, WorkerSettings
 
 MAX_TEXT_CHARS = 100_000
 """Maximum length of an exception's message and of its traceback."""

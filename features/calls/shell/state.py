@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
+
+import msgspec
 
 from ....isolation.sandbox import REMOVED
 from ....protocol.ids import AgentId
@@ -14,41 +16,35 @@ from .content import CallContent
 from .wire import ENDED, FileNote, LaneAddress
 
 
-class Call:
+class Call(msgspec.Struct, eq=False):
     """An unfinished call. `number` identifies it to the submitter, and `task_id` identifies its current attempt."""
 
-    __slots__ = ("begun", "content", "evictions", "lost", "number", "starts", "task_id", "worker")
-
-    def __init__(self, number: int, content: CallContent) -> None:
-        self.number = number
-        self.content = content
-        #: Whether the current attempt was reported as RUNNING.
-        self.begun = False
-        self.starts = 0
-        self.lost = 0
-        #: How many of the losses were kills by a forced drain.
-        self.evictions = 0
-        self.task_id = ""
-        self.worker: Worker | None = None
+    number: int
+    content: CallContent
+    #: Whether the current attempt was reported as RUNNING.
+    begun: bool = False
+    starts: int = 0
+    lost: int = 0
+    #: How many of the losses were kills by a forced drain.
+    evictions: int = 0
+    task_id: str = ""
+    worker: Worker | None = None
 
     def next_id(self) -> str:
         """The task id of its next attempt."""
         return f"call-{self.number}" + (f"-{self.starts}" if self.starts else "")
 
 
-class Worker:
+class Worker(msgspec.Struct, eq=False):
     """An executor process. `info` is the same for all its tasks, as the master demands."""
 
-    __slots__ = ("address", "agent_id", "busy", "failed_leases", "idle_ticks", "info")
-
-    def __init__(self, agent_id: AgentId, info: ExecutorInfo) -> None:
-        self.agent_id = agent_id
-        self.address: LaneAddress | None = None
-        self.failed_leases = 0
-        self.idle_ticks = 0
-        self.info = info
-        #: Task ids of the calls and leases it has now.
-        self.busy: dict[str, None] = {}
+    agent_id: AgentId
+    info: ExecutorInfo
+    address: LaneAddress | None = None
+    failed_leases: int = 0
+    idle_ticks: int = 0
+    #: Task ids of the calls and leases it has now.
+    busy: dict[str, None] = {}
 
 
 class Submitter(Protocol):
@@ -103,3 +99,39 @@ def why_lost(status: Status) -> str:
         return f"on agent {status.agent_id}: {status.message}"
     why = status.message or status.reason or "nothing more is known"
     return f"the worker was lost on agent {status.agent_id} ({status.state}): {why}"
+
+
+# -- the loan of an idle lease on the submitter's own host -------------------------------------------------------------
+# A thread that submits a call while no other is unfinished sends it straight to the lent lease's process, over the
+# local channel (futures.py). The scheduler hears of that call only if it does not end with a short result.
+
+UNREAD = b"U"
+"""The result of a call that the process has not read, and never will."""
+
+
+class Returned(NamedTuple):
+    """Posted: the borrower has given the lease back. Its `call`, if any, is not settled yet, and has the `result`
+    UNREAD, ENDED or a FILE."""
+
+    call: Call | None = None
+    result: bytes = b""
+
+
+class Borrower(Protocol):
+    """Runs calls on at most one lease at a time."""
+
+    calls: int
+    """How many calls it has sent so far."""
+
+    def is_near(self, address: LaneAddress) -> bool:
+        """Whether the worker at `address` is on this host."""
+        ...
+
+    def lend(self, task_id: str, address: LaneAddress, modules_name: str) -> bool:
+        """Take a lease for calls with these modules. Returns False if its process cannot be reached."""
+        ...
+
+    def recall(self, has_ended: bool) -> bool:
+        """Send no more calls. Returns True if the lease is back; otherwise `Returned` is or will be posted, once.
+        If the lease `has_ended`, its process's answer is no longer waited for."""
+        ...

@@ -2,7 +2,32 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+
 import msgspec
+
+HEADER_BYTES = 4
+
+
+def framed(message: bytes) -> bytes:
+    """Return the bytes to write for `message` on a lease's stream socket: its length, then itself."""
+    return len(message).to_bytes(HEADER_BYTES) + message
+
+
+def read_framed(descriptor: int) -> bytes:
+    """Wait for the next message, and read no further. Returns b"" if the stream ends first. Raises OSError."""
+    return _read_exactly(descriptor, int.from_bytes(_read_exactly(descriptor, HEADER_BYTES)))
+
+
+def _read_exactly(descriptor: int, size_bytes: int) -> bytes:
+    data = b""
+    while len(data) < size_bytes:
+        if not (piece := os.read(descriptor, size_bytes - len(data))):
+            return b""
+        data += piece
+    return data
+
 
 INLINE_CALL_BYTES = 512 << 10
 """Maximum size of a pickled call that is sent inside its task."""
@@ -13,6 +38,8 @@ INLINE_RESULT_BYTES = 512 << 10
 MAX_RESULT_BYTES = MAX_CALL_BYTES
 """Maximum size of any result; a larger one fails its call."""
 
+SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
+"""The types whose values refer to no other object, and so are pickled by shorter ways."""
 VALUE, FAILURE, FILE, WRONG_PYTHON, ENDED = b"V", b"E", b"F", b"P", b"X"
 """First byte of a result: a pickled value, a `Failure`, a `FileNote`, a text that names both Python versions, or a
 marker that the process exited during the call."""
@@ -48,9 +75,8 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """The submitter's key directory. Agent hosts that provide a key use the same path."""
     inline_result_bytes: int = INLINE_RESULT_BYTES
     max_result_bytes: int = MAX_RESULT_BYTES
-    lane_key: str = msgspec.field(default="", name="lane_key_2")
-    """The submitter's public key for the lane (Z85). If empty, the worker does not listen. Release 0.1.0 does not send
-    frames in parts; the encoded name differs from its, so that the two use tasks with each other."""
+    lane_key: str = ""
+    """The submitter's public key for the lane (Z85). If empty, the worker does not listen."""
     lane_ports: tuple[int, int, int] = (0, 1, 1)
     """Start, stop and step of the range of ports to listen on. Port 0 is any free port."""
 
@@ -131,3 +157,8 @@ def result_name(task_id: str, number: int) -> str:
 def channel_name(task_id: str) -> str:
     """Return the file name of a lease's local channel. It also stands for the lease in the names of large results."""
     return f"{task_id}.local"
+
+
+def call_path(sandbox: Path, task_id: str) -> Path:
+    """Return the path of a large call's file."""
+    return sandbox / CALLS / Path(task_id).name

@@ -7,20 +7,23 @@ which is restarted if it exits, so that a call that crashes, is killed or leaves
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import multiprocessing
 import os
 import queue
+import shutil
 import signal
 import socket
 import subprocess
 import sys
 import threading
+import zipfile
 from collections.abc import Callable, Sequence
 from functools import partial
 from multiprocessing.connection import Connection, wait
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
 
@@ -33,26 +36,258 @@ from ....protocol.messages.values import Task
 from ....protocol.task_state import TaskState
 from ....runtime.credentials import secrets_with_key
 from ....runtime.session import run_executor
-from .files import FETCH, CallFiles, modules_path
-from .lane_server import LaneServer
+from ....transport.lane import LaneListener
+from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
+from . import wire
 from .process import Setup
-from .wire import (
-    ADDRESS,
-    BEGUN,
-    BEGUN_LINE_BYTES,
-    CALLS,
-    ENDED,
-    FORGET,
-    MODULES,
-    PIECE,
-    RELAYED,
-    RESULTS,
-    RETIRE,
-    WRONG_PYTHON,
-    CallData,
-    WorkerSettings,
-    begun_line,
-)
+from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
+
+AHEAD_BYTES = 4 << 20
+"""Bytes requested at a time. More is requested when half has arrived."""
+ASK_AGAIN_S = 5.0
+FETCH = "fetch/"
+"""Prefix of the timer for a request's timeout; the task id follows."""
+
+Ready = Callable[[TaskId, str], None]
+"""Called with `(task_id, error)` when all files have arrived or the fetch has failed."""
+
+
+class _Fetch(msgspec.Struct, eq=False):
+    """The transfer of one file of a call. `asked_bytes` is the end of the range requested so far."""
+
+    what: str
+    size_bytes: int
+    file: BinaryIO
+    asked_bytes: int = 0
+    taken_bytes: int = 0
+
+
+class CallFiles:
+    """Fetches large calls and the submitter's modules into the sandbox of `executor`, which forwards its callbacks
+    here. Retries without limit: if the submitter is gone, the call ends with its framework."""
+
+    def __init__(self, executor: Executor, sandbox: Path, ready: Ready) -> None:
+        self._executor = executor
+        self._sandbox = sandbox
+        self._ready = ready
+        self._fetches: dict[TaskId, _Fetch] = {}
+
+    def want(self, task_id: TaskId, call: CallData) -> None:
+        """Call `ready` once this call's files are available, which may be immediately."""
+        try:
+            if call.modules and not modules_path(self._sandbox, call).exists():
+                fetch = _Fetch(
+                    wire.MODULES, call.modules_bytes, (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
+                )
+            elif call.size_bytes and not call_path(self._sandbox, task_id).exists():
+                fetch = _Fetch(wire.CALLS, call.size_bytes, (self._sandbox / wire.CALLS / f"{task_id}.part").open("wb"))
+            else:
+                self._ready(task_id, "")
+                return
+        except OSError as error:
+            self._ready(task_id, f"the call's files cannot be written: {error}")
+            return
+        self._fetches[task_id] = fetch
+        self._ask(task_id, fetch)
+
+    def _ask(self, task_id: TaskId, fetch: _Fetch) -> None:
+        end = min(fetch.size_bytes, fetch.taken_bytes + AHEAD_BYTES)
+        self._executor.message(msgspec.msgpack.encode(Wanted(task_id, fetch.what, fetch.asked_bytes, end)))
+        fetch.asked_bytes = end
+        self._executor.set_timer(FETCH + task_id, ASK_AGAIN_S)
+
+    def on_piece(self, data: bytes) -> None:
+        """Handle a piece. One that is out of order is requested again after the timeout."""
+        piece = msgspec.msgpack.decode(data, type=Piece)
+        task_id = TaskId(piece.task_id)
+        fetch = self._fetches.get(task_id)
+        if fetch is None or piece.what != fetch.what or piece.offset_bytes != fetch.taken_bytes:
+            return
+        try:
+            fetch.file.write(piece.data)
+            fetch.taken_bytes += len(piece.data)
+            if fetch.taken_bytes == fetch.size_bytes:
+                self._finish(task_id, fetch)
+            elif fetch.taken_bytes >= fetch.asked_bytes - AHEAD_BYTES // 2 and fetch.asked_bytes < fetch.size_bytes:
+                self._ask(task_id, fetch)
+        except OSError as error:
+            self.drop(task_id)
+            self._ready(task_id, f"the call's files cannot be written: {error}")
+
+    def _finish(self, task_id: TaskId, fetch: _Fetch) -> None:
+        """Move the file to its final name, under which it is always complete."""
+        fetch.file.close()
+        call = msgspec.msgpack.decode(self._executor.tasks[task_id].data, type=CallData)
+        if fetch.what == wire.MODULES:
+            _unpack(Path(fetch.file.name), modules_path(self._sandbox, call))
+        else:
+            Path(fetch.file.name).rename(call_path(self._sandbox, task_id))
+        self._forget(task_id)
+        self.want(task_id, call)
+
+    def on_timer(self, name: str) -> None:
+        """Handle a request's timeout."""
+        task_id = TaskId(name.removeprefix(FETCH))
+        fetch = self._fetches.get(task_id)
+        if fetch is not None:
+            fetch.asked_bytes = fetch.taken_bytes
+            self._ask(task_id, fetch)
+
+    def drop(self, task_id: TaskId) -> bool:
+        """Stop fetching for this call. Returns whether a fetch was in progress."""
+        fetch = self._forget(task_id)
+        if fetch is None:
+            return False
+        fetch.file.close()
+        Path(fetch.file.name).unlink(missing_ok=True)
+        return True
+
+    def _forget(self, task_id: TaskId) -> _Fetch | None:
+        self._executor.cancel_timer(FETCH + task_id)
+        return self._fetches.pop(task_id, None)
+
+
+def modules_path(sandbox: Path, call: CallData) -> Path:
+    """The directory of the submitter's modules, as they were for this call."""
+    return sandbox / wire.MODULES / Path(call.modules).name
+
+
+def _unpack(archive: Path, target: Path) -> None:
+    made = archive.with_suffix(".new")
+    with zipfile.ZipFile(archive) as opened:
+        opened.extractall(made)
+    archive.unlink()
+    if target.exists():  # another call has fetched the same meanwhile
+        shutil.rmtree(made)
+    else:
+        made.rename(target)
+
+
+_REQUESTS = msgspec.msgpack.Decoder(Request)
+
+
+class LeaseRunner:
+    """The `Runner` of a lease (lane.py). Raises OSError if the file `journal` cannot be created.
+
+    The process gets `descriptors`: a channel for batches, on which it sends a byte whenever it is idle; a pipe from
+    which it takes one permit for each call of a batch but the first; and the journal. Either the process or `revoke`
+    reads a permit, never both. An empty batch ends the lease.
+    """
+
+    def __init__(self, journal: Path, send: Callable[[Reply], None], on_ready: Callable[[], None]) -> None:
+        self.receiver = Receiver(journal.name, self)
+        self._path = journal
+        self._send = send
+        self._on_ready = on_ready
+        self._loop = asyncio.get_running_loop()
+        self._unsent = bytearray()
+        self._overdue: asyncio.TimerHandle | None = None
+        with contextlib.ExitStack() as opened:
+            self._journal = opened.enter_context(journal.open("ab+", buffering=0)).fileno()
+            self._channel, theirs = (opened.enter_context(end) for end in socket.socketpair())
+            self._permits, self._new_permits = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+            opened.callback(os.close, self._permits)
+            opened.callback(os.close, self._new_permits)
+            self._opened = opened.pop_all()
+        self.descriptors = (theirs.fileno(), self._permits, self._journal)
+        self._channel.setblocking(False)
+        self._loop.add_reader(self._channel, self._on_idle)
+
+    def run(self, calls: list[Payload]) -> None:
+        if len(calls) > 1:
+            os.write(self._new_permits, bytes(len(calls) - 1))
+        self._write(msgspec.msgpack.encode(calls))
+        self._overdue = self._loop.call_later(OVERDUE_S, lambda: self._send(self.receiver.on_overdue()))
+
+    def revoke(self) -> int:
+        try:
+            return len(os.read(self._permits, MAX_WINDOW_CALLS))
+        except BlockingIOError:
+            return 0
+
+    def read(self, offset_bytes: int, length_bytes: int) -> bytes:
+        available_bytes = os.fstat(self._journal).st_size - offset_bytes  # pread allocates the whole length
+        return os.pread(self._journal, max(0, min(length_bytes, available_bytes)), offset_bytes)
+
+    def finish(self) -> None:
+        self._write(b"")
+
+    def close(self) -> None:
+        """Close the descriptors, and delete the journal unless the client may still read it through the agent."""
+        if self._overdue is not None:
+            self._overdue.cancel()
+        self._loop.remove_reader(self._channel)
+        self._loop.remove_writer(self._channel)
+        self._opened.close()
+        self._path.with_name(channel_name(self._path.name)).unlink(missing_ok=True)
+        if self.receiver.released:
+            self._path.unlink(missing_ok=True)
+
+    def _write(self, batch: bytes) -> None:
+        self._unsent += framed(batch)
+        self._flush()
+
+    def _flush(self, was_waiting: bool = False) -> None:
+        with contextlib.suppress(BlockingIOError):
+            del self._unsent[: self._channel.send(self._unsent)]
+        if self._unsent:
+            self._loop.add_writer(self._channel, self._flush, True)
+        elif was_waiting:
+            self._loop.remove_writer(self._channel)
+
+    def _on_idle(self) -> None:
+        self._channel.recv(1)
+        if self._overdue is None:
+            self._on_ready()
+        else:
+            self._overdue.cancel()
+            self._send(self.receiver.on_done())
+
+
+class LaneServer:
+    """Listens on `host` for the client of `settings`. `address` says where, or why listening failed."""
+
+    def __init__(self, sandbox: Path, host: str, settings: WorkerSettings) -> None:
+        self.leases: dict[str, LeaseRunner] = {}
+        self._results = sandbox / wire.RESULTS
+        self._listener: LaneListener | None = None
+        try:
+            results = self._results.stat()
+            ports = range(*settings.lane_ports)
+            self._listener = listener = LaneListener(host, ports, settings.lane_key, MAX_FRAME_BYTES, self._on_frame)
+        except OSError as error:
+            self.address = LaneAddress(error=f"it cannot listen on {host}: {error}")
+        else:
+            inode = (results.st_dev, results.st_ino)
+            self.address = LaneAddress(listener.endpoint, listener.key, boot_id(), os.fsencode(self._results), inode)
+
+    def open(self, task_id: str, on_ready: Callable[[], None]) -> tuple[int, ...]:
+        """Prepare a lease, and return the descriptors for its process. Raises OSError."""
+        runner = self.leases[task_id] = LeaseRunner(self._results / Path(task_id).name, self._send, on_ready)
+        return runner.descriptors
+
+    def answer(self, frame: bytes) -> Reply | None:
+        """Handle a request, and return its immediate reply if it has one. Raises msgspec.DecodeError."""
+        request = _REQUESTS.decode(frame)
+        runner = self.leases.get(request.task_id)
+        return Reply() if runner is None else runner.receiver.on_request(request)
+
+    def drain(self, task_id: str) -> None:
+        """Return a lease's waiting calls to the client, and end the lease after its running call."""
+        self._send(self.leases[task_id].receiver.drain())
+
+    def close(self) -> None:
+        if self._listener is not None:
+            self._listener.close()
+
+    def _on_frame(self, frame: bytes) -> None:
+        if reply := self.answer(frame):
+            self._send(reply)
+
+    def _send(self, reply: Reply) -> None:
+        if self._listener is not None:
+            self._listener.send(msgspec.msgpack.encode(reply))
+
 
 TELL_RUNNING_AFTER_S = 0.5
 """Shorter calls skip the RUNNING update, which saves persisting, forwarding and acknowledging it."""
@@ -84,11 +319,11 @@ class LeaseReady(NamedTuple):
 
 def prepare(sandbox: Path, slots: int = 1) -> None:
     """Create the files and directories that call processes use."""
-    for name in (RESULTS, CALLS, MODULES):
+    for name in (wire.RESULTS, wire.CALLS, wire.MODULES):
         (sandbox / name).mkdir(exist_ok=True)
-    (sandbox / BEGUN).touch()
-    with (sandbox / BEGUN).open("r+b") as lines:
-        lines.seek(slots * BEGUN_LINE_BYTES)
+    (sandbox / wire.BEGUN).touch()
+    with (sandbox / wire.BEGUN).open("r+b") as lines:
+        lines.seek(slots * wire.BEGUN_LINE_BYTES)
         lines.write(begun_line(boot_id()))
 
 
@@ -104,7 +339,7 @@ class CallProcess:
 
     def __init__(self, sandbox: Path, slot: int, settings: WorkerSettings, modules: Path | None) -> None:
         self.modules = modules
-        self._begun = sandbox / BEGUN
+        self._begun = sandbox / wire.BEGUN
         self._slot = slot
         self._reaping = threading.RLock()
         self._connection, theirs = multiprocessing.Pipe()
@@ -135,7 +370,9 @@ class CallProcess:
                 line = self._connection.recv_bytes().decode()
                 return CallOutcome(task_id, self._connection.recv_bytes(), line)
         self.close()
-        return CallOutcome(task_id, ENDED, f"the call's process {self.ending}") if self._has_begun(task_id) else None
+        return (
+            CallOutcome(task_id, wire.ENDED, f"the call's process {self.ending}") if self._has_begun(task_id) else None
+        )
 
     def _send(self, data: bytes) -> None:
         """Send data, ignoring errors: `run` detects a process that has exited."""
@@ -144,8 +381,8 @@ class CallProcess:
 
     def _has_begun(self, task_id: TaskId) -> bool:
         with self._begun.open("rb") as lines:
-            lines.seek(self._slot * BEGUN_LINE_BYTES)
-            return lines.read(BEGUN_LINE_BYTES) == begun_line(task_id)
+            lines.seek(self._slot * wire.BEGUN_LINE_BYTES)
+            return lines.read(wire.BEGUN_LINE_BYTES) == begun_line(task_id)
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the process and to what it has started."""
@@ -211,11 +448,11 @@ class CallableExecutor(Executor):
         prepare(self.sandbox, self.settings.slots)
         if self.settings.lane_key and not self.refusal:
             self.lane = self.lane or LaneServer(self.sandbox, self.host, self.settings)
-            self.on_message(ADDRESS)
+            self.on_message(wire.ADDRESS)
 
     def on_launch(self, task: Task) -> None:
         if self.refusal:
-            self.update(task.task_id, TaskState.FAILED, self.refusal, WRONG_PYTHON + self.refusal.encode())
+            self.update(task.task_id, TaskState.FAILED, self.refusal, wire.WRONG_PYTHON + self.refusal.encode())
             return
         if self.closing:
             self.update(task.task_id, TaskState.FAILED, "the worker is ending")
@@ -266,7 +503,7 @@ class CallableExecutor(Executor):
         self.cancel_timer(task_id)
         self.cancel_timer(KILL + task_id)
         if task_id in self.tasks:
-            failed = TaskState.KILLED if task_id in self.killed and result in (ENDED, b"") else TaskState.FAILED
+            failed = TaskState.KILLED if task_id in self.killed and result in (wire.ENDED, b"") else TaskState.FAILED
             self.update(task_id, failed if line else TaskState.FINISHED, line[:MAX_MESSAGE_CHARS], result)
         with self.lock:
             self.unwanted.discard(task_id)
@@ -306,17 +543,17 @@ class CallableExecutor(Executor):
             process.signal(number)
 
     def on_message(self, data: bytes) -> None:
-        if data[:1] == PIECE:
+        if data[:1] == wire.PIECE:
             self.files.on_piece(data[1:])
-        elif data[:1] == FORGET:
+        elif data[:1] == wire.FORGET:
             with contextlib.suppress(FileNotFoundError):
-                (self.sandbox / RESULTS / Path(data[1:].decode()).name).unlink()
-        elif data == RETIRE and not self.tasks:
+                (self.sandbox / wire.RESULTS / Path(data[1:].decode()).name).unlink()
+        elif data == wire.RETIRE and not self.tasks:
             self.stop()
-        elif data == ADDRESS and self.lane is not None:
-            self.message(ADDRESS + msgspec.msgpack.encode(self.lane.address))
-        elif data[:1] == RELAYED and self.lane is not None and (reply := self.lane.answer(data[1:])):
-            self.message(RELAYED + msgspec.msgpack.encode(reply))
+        elif data == wire.ADDRESS and self.lane is not None:
+            self.message(wire.ADDRESS + msgspec.msgpack.encode(self.lane.address))
+        elif data[:1] == wire.RELAYED and self.lane is not None and (reply := self.lane.answer(data[1:])):
+            self.message(wire.RELAYED + msgspec.msgpack.encode(reply))
 
     # -- in the slots' threads --------------------------------------------------------------------------------------
 
@@ -352,11 +589,11 @@ class CallableExecutor(Executor):
             with self.lock:
                 del self.running[task_id]
             if outcome is not None:
-                return (None if outcome.result == ENDED else process), outcome
+                return (None if outcome.result == wire.ENDED else process), outcome
             line = process.ending
             process = None
         return None, CallOutcome(
-            task_id, ENDED, f"{MAX_FALSE_STARTS} processes ended before they began the call: {line}"
+            task_id, wire.ENDED, f"{MAX_FALSE_STARTS} processes ended before they began the call: {line}"
         )
 
 

@@ -82,7 +82,7 @@ class Batch(Framework):
         if launched:
             self.reconcile(launched)
         self.declared, self.suppressed = ((), 0), False
-        self._go_on()
+        self._proceed()
         self._ask_about_others()
 
     def _ask_about_others(self) -> None:
@@ -105,7 +105,7 @@ class Batch(Framework):
         if row["state"] == "removed":
             self.state.note_end(other, row["outcome"] or "ended without saying how")
             self._keep()
-            self._go_on()
+            self._proceed()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         if any(self.state.groups[name].spec.gang for name in self.state.waiting()):
@@ -113,7 +113,7 @@ class Batch(Framework):
         else:
             self._launch(offers)
         self.state.sites.save(self.persist, self.state.launched)
-        self._go_on()
+        self._proceed()
 
     def _launch_gang(self, offers: Sequence[Offer]) -> None:
         group = self.state.groups[self.state.waiting()[0]]
@@ -157,9 +157,9 @@ class Batch(Framework):
             self.on_progress(status)
         elif status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
-        self._go_on()
+        self._proceed()
 
-    def _go_on(self) -> None:
+    def _proceed(self) -> None:
         if self.state.outcome:
             self._finish()
             return
@@ -207,7 +207,7 @@ class Batch(Framework):
         self.state.cancel(instance)
         self._keep()
         self.answer(instruction, data=cancel_answer(instance, self.state.instances[instance].state))
-        self._go_on()
+        self._proceed()
 
     # -- questions --------------------------------------------------------------------------------------------------
 

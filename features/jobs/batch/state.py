@@ -231,7 +231,7 @@ class BatchState(BatchOrder):
         """Process an update. Returns False if the task is not a current attempt of this batch and should not run."""
         instance = self.running.get(status.task_id)
         if instance is None:
-            self._came_back(status)
+            self._on_returned(status)
             return False
         record, group = self.instances[instance], self.groups[instance[0]]
         # After a restart, only the reason says that the task was queued.
@@ -289,7 +289,7 @@ class BatchState(BatchOrder):
             why = agents_lost(name, agent_losses, status)
         self._ended(status.task_id, instance, Kept("failed", record.attempt, record.failures), why)
 
-    def _came_back(self, status: Status) -> None:
+    def _on_returned(self, status: Status) -> None:
         """A lost agent reports an earlier attempt, or that it never had it. So that attempt did not crash the agent."""
         instance = self.away.pop(status.task_id, None) if status.state not in _STILL_AWAY else None
         if instance is not None and (record := self.instances[instance]).agent_losses:

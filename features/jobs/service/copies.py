@@ -245,7 +245,7 @@ class ServiceCopies:
 
     # -- news -------------------------------------------------------------------------------------------------------
 
-    def _came_back(self, status: Status) -> None:
+    def _on_returned(self, status: Status) -> None:
         was = self.away.pop(status.task_id, None) if status.state not in GONE_FOR_US else None
         if was is not None and was.agent_losses:
             was.agent_losses -= 1

@@ -21,15 +21,7 @@ from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Source, TaskState
 from ..specs.jobs import STOP_FIRST, ServiceSpec
-from .copies import (
-    Copy,
-    ServiceCopies,
-    Successor,
-    Trial,
-    is_over,
-    is_own_fault,
-    is_refused,
-)
+from .copies import Copy, ServiceCopies, Successor, Trial, is_over, is_own_fault, is_refused
 from .version import Version
 
 Kills = list[tuple[TaskId, AgentId]]
@@ -66,7 +58,7 @@ class ServiceState(ServiceCopies):
         self._use(spec)
         self._keep_desired()
         # Copies of the previous version keep their back-off.
-        self._try_now([copy for copy in self.copies.values() if self.version_for(copy) is self.wanted])
+        self._retry_now([copy for copy in self.copies.values() if self.version_for(copy) is self.wanted])
         self._fill_anew(before.spec.instances)
         return self.wanted.number != before.number
 
@@ -88,9 +80,9 @@ class ServiceState(ServiceCopies):
 
     def retry(self) -> None:
         """Retry at once the copies that are in back-off, were abandoned, or belong to a stopped update."""
-        self._try_now(self.copies.values())
+        self._retry_now(self.copies.values())
 
-    def _try_now(self, copies: Iterable[Copy]) -> None:
+    def _retry_now(self, copies: Iterable[Copy]) -> None:
         self.trial = Trial()
         self._keep_trial()
         for copy in copies:
@@ -211,7 +203,7 @@ class ServiceState(ServiceCopies):
     def _take_over(self, copy: Copy, successor: Successor, kills: Kills) -> None:
         """Make the successor the slot's task."""
         if copy.task_id:
-            self._let_go(copy.task_id, copy.agent_id, kills)
+            self._remove_and_kill(copy.task_id, copy.agent_id, kills)
         copy.task_id, copy.agent_id, copy.ports = successor.task_id, successor.agent_id, successor.ports
         copy.running_since_us, copy.version = successor.running_since_us, self.version
         copy.failures = copy.not_before_us = copy.agent_losses = 0
@@ -232,9 +224,9 @@ class ServiceState(ServiceCopies):
         if successor is not None:
             self._keep(copy)
             if successor.task_id:
-                self._let_go(successor.task_id, successor.agent_id, kills)
+                self._remove_and_kill(successor.task_id, successor.agent_id, kills)
 
-    def _let_go(self, task_id: TaskId, agent_id: AgentId, kills: Kills) -> None:
+    def _remove_and_kill(self, task_id: TaskId, agent_id: AgentId, kills: Kills) -> None:
         """Remove a task from its slot and schedule its kill."""
         del self.by_task[task_id]
         self.leaving[task_id] = agent_id
@@ -339,7 +331,7 @@ class ServiceState(ServiceCopies):
             return True
         copy = self.by_task.get(status.task_id)
         if copy is None:
-            self._came_back(status)
+            self._on_returned(status)
             return False
         successor = copy.successor
         holder = successor if successor is not None and successor.task_id == status.task_id else copy

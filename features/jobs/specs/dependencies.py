@@ -31,11 +31,9 @@ class Dependency(NamedTuple):
     condition: str
 
 
-def parse_dependency(text: str, names: Collection[str], field: str) -> Dependency:
-    """Parse one of `names`, optionally followed by `:CONDITION`. Raises InvalidInput for an unknown condition; the
+def parse_dependency(text: str, field: str) -> Dependency:
+    """Parse a name, optionally followed by `:CONDITION`. Raises InvalidInput for an unknown condition; the
     caller checks that the name exists."""
-    if text in names:  # earlier releases allowed colons in names
-        return Dependency(text, FINISHED)
     name, colon, condition = text.rpartition(":")
     if not colon:
         return Dependency(text, FINISHED)

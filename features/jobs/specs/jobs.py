@@ -25,15 +25,7 @@ from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
 from ..batch.output_names import DISCARD, OF_EACH_GROUP, is_shared, pattern_error
 from .check_table import CheckTable, HealthCheckTable
-from .checks import (
-    MAX_INSTANCES,
-    check_instances,
-    check_name,
-    check_plain,
-    check_role,
-    check_text,
-    nearest,
-)
+from .checks import MAX_INSTANCES, check_instances, check_name, check_plain, check_role, check_text, nearest
 from .container_table import ContainerTable
 from .dependencies import SAME_INDEX, Dependency, parse_dependency
 from .indexes import parse_indexes
@@ -226,7 +218,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     def others(self) -> tuple[Dependency, ...]:
         """The batches that must have ended first, by their frameworks' ids. Raises InvalidInput."""
-        found = tuple(parse_dependency(text, (), "after") for text in self.after)
+        found = tuple(parse_dependency(text, "after") for text in self.after)
         for name, condition in found:
             if condition == SAME_INDEX:
                 raise InvalidInput(f"after: {SAME_INDEX} is for groups of one batch; wait for {name} as a whole")
@@ -236,9 +228,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     def dependencies(self) -> dict[str, tuple[Dependency, ...]]:
         """The dependencies of each group. Raises InvalidInput."""
-        names = {one.name for one in self.task}
         return {
-            group.name: tuple(parse_dependency(text, names, f"task ({group.name}).after") for text in group.after)
+            group.name: tuple(parse_dependency(text, f"task ({group.name}).after") for text in group.after)
             for group in self.task
         }
 

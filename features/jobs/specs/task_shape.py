@@ -9,7 +9,7 @@ import msgspec
 from ....actors.constraints import KEEPS_LIMITS, MAX_CONSTRAINTS, Constraint, parse_constraint
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.check_values import HEALTH, READINESS
-from ....protocol.messages.values import NO_LIMITS, Command, Task, TaskLimits
+from ....protocol.messages.values import NO_LIMITS, Command, Task, TaskLimits, Uri
 from ....protocol.resources.bundle import Resource, Resources
 from ....protocol.resources.text import SIZED_NAMES, milli_of, parse_amount, shown
 from ....protocol.validation.limit_text import parse_limits, parse_rlimits
@@ -19,14 +19,28 @@ from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import parse_uri, uri_error
 from ..placement import port_numbers
 from ..scoring import PACK, SPREAD
-from .carried_file import CarriedFile
 from .check_table import CheckTable, HealthCheckTable
-from .checks import (
-    check_text,
-)
+from .checks import check_text
 from .container_table import ContainerTable, parse_group_volume
 from .durations import Amount as Amount
 from .durations import duration_ms as duration_ms
+
+
+class CarriedFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A file that is sent with each task."""
+
+    name: str
+    data: bytes
+    """The content, base64-encoded in text specs. A directory is packed as .tar.gz."""
+    sha256: str = ""
+    directory: bool = False
+    executable: bool = False
+
+    def to_uri(self) -> Uri:
+        if self.directory:
+            return Uri(f"{self.name}.tar.gz", self.name, extract=True, data=self.data, sha256=self.sha256)
+        return Uri(self.name, executable=self.executable, data=self.data, sha256=self.sha256)
+
 
 MAX_AGENT_LOSSES = 3
 """The default of `max_agent_losses`: a task that crashes its host must not crash every host in turn."""

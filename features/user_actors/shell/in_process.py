@@ -126,7 +126,7 @@ class _Node(ThreadPlatform):
     def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
         answer: Any
         try:
-            answer = self._directory.obey(order, self.now_s)
+            answer = self._directory.execute(order, self.now_s)
         except Unavailable:
             self.loop.call_later(BUSY_S, self.order, order, timeout_s, on_answer)
             return

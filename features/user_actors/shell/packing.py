@@ -21,7 +21,7 @@ from ...calls.shell.modules import OwnModules
 from ...calls.shell.pickling import CallPickler
 from ..api import Actor
 from ..frames import MAX_RECORD_BYTES
-from .code import Code
+from .worker import Code
 
 _NAMES = re.compile(r"[^\W\d]\w*").findall
 MAX_ARCHIVE_BYTES = MAX_RECORD_BYTES // 2

@@ -175,11 +175,11 @@ class ThreadedCluster(BaseCluster):
     def _disconnect(self) -> None:
         atexit.unregister(self.close)
         if self._thread.is_alive():
-            self._post(partial(_take_leave, self._end_thread))
+            self._post(partial(_close_client, self._end_thread))
             if threading.current_thread() is not self._thread:
                 self._thread.join()
 
 
-def _take_leave(end_thread: Callable[[], None], client: Client) -> None:
+def _close_client(end_thread: Callable[[], None], client: Client) -> None:
     client.caller.close(0, "the cluster was closed")
     end_thread()

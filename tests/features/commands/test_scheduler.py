@@ -12,7 +12,7 @@ from mesos_actor.features.commands.reads import Cursor
 from mesos_actor.features.commands.results import JobResult, JobState
 from mesos_actor.features.commands.runs import Chunk, JobRun
 from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kill, Read, Request, Signal
-from mesos_actor.features.jobs.specs.carried_file import CarriedFile
+from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.scheduler import Accept, Posted

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mesos_actor import ActorError, Answer, NotDelivered, OutcomeUnknown
-from mesos_actor.features.user_actors import caller, directory, incarnation, mailbox, state
+from mesos_actor.features.user_actors import caller, directory, state, turns, worker
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from mesos_actor.testing import Chances, InvariantViolation, SeededPlan, SimCluster, SimProgram, cluster
 from tests.features.user_actors.samples import Ledger
@@ -114,7 +114,7 @@ def test_a_drain_moves_an_actor_without_failing_a_call() -> None:
 
 
 def test_a_silent_caller_is_forgotten_without_running_a_call_twice(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mailbox, "SESSION_S", 5)
+    monkeypatch.setattr(turns, "SESSION_S", 5)
     sim = cluster()
     actors = sim.actors()
     ledger = actors.spawn(Ledger)
@@ -181,8 +181,8 @@ def test_actors_pause_without_a_master_and_then_go_on() -> None:
 def test_the_supervisor_refuses_the_commit_of_an_incarnation_that_ignores_its_lease(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(incarnation, "LEASE_S", 1e6)
-    monkeypatch.setattr(incarnation.Incarnation, "kill", lambda *_: None)
+    monkeypatch.setattr(worker, "LEASE_S", 1e6)
+    monkeypatch.setattr(worker.Incarnation, "kill", lambda *_: None)
     sim = cluster(invariants=False)
     near, far = sim.actors(), sim.actors()
     ledger = near.spawn(Ledger, name="ledger")
@@ -301,14 +301,14 @@ def test_a_caller_that_repeats_a_started_call_is_found(monkeypatch: pytest.Monke
 
 
 def test_a_mailbox_that_reorders_calls_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    take = mailbox.Mailbox.take
+    take = turns.Mailbox.take
 
-    def newest_first(self: mailbox.Mailbox) -> Any:
+    def newest_first(self: turns.Mailbox) -> Any:
         for session in self.sessions.values():
             session.queue.rotate()
         return take(self)
 
-    monkeypatch.setattr(mailbox.Mailbox, "take", newest_first)
+    monkeypatch.setattr(turns.Mailbox, "take", newest_first)
 
     with pytest.raises(InvariantViolation, match="calls-keep-their-order"):
         kill_during_calls(False, MOMENTS_S[2])

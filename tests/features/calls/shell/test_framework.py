@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -10,7 +11,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Context, Send, Stop
+from mesos_actor.actors.actor import CancelTimer, Context, Send, SetTimer, Stop
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.features.calls.shell import framework as callable_framework
 from mesos_actor.features.calls.shell.content import CallContent, Content
@@ -46,8 +47,10 @@ from mesos_actor.protocol.ids import (
     TaskId,
     Term,
     UpdateId,
+    node_of,
 )
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
@@ -187,10 +190,10 @@ def sent(effects: list[Any], kind: type[Message]) -> list[Any]:
 def test_it_takes_no_offers_while_nothing_waits() -> None:
     bench = Bench()
 
-    assert bench.framework.resting
+    assert bench.framework.is_suppressed
     assert len(sent(bench.submit(1), Revive)) == 1
     (task,) = bench.offer()
-    assert bench.framework.resting
+    assert bench.framework.is_suppressed
     assert task.data == call(b"call1").data
     assert len(sent(bench.submit(2), Revive)) == 1
     assert len(sent(bench.submit(3), Revive)) == 0
@@ -359,7 +362,7 @@ def test_no_more_calls_run_at_once_than_are_wished() -> None:
     bench.submit(1, 2, 3)
 
     first, _ = bench.offer()
-    assert bench.framework.resting
+    assert bench.framework.is_suppressed
 
     assert len(sent(bench.update(first, TaskState.FINISHED, VALUE), Revive)) == 1
     assert len(bench.offer()) == 1
@@ -544,3 +547,54 @@ def test_no_more_calls_are_launched_at_once_than_one_message_holds(monkeypatch: 
     assert bench.framework.cut_short
     assert [task.task_id for task in bench.offer()] == ["call-2"]
     assert not bench.framework.cut_short
+
+
+# -- what is said when none of the submitted calls runs ----------------------------------------------------------------
+
+
+def look(bench: Bench, *agents: dict[str, Any]) -> None:
+    """The time is up, and the master tells of these agents."""
+    (question,) = sent(bench.timer("user/waits"), Query)
+    bench.get(QueryResult(question.operation_id, tuple(json.dumps({"resources": agent}) for agent in agents)))
+
+
+@pytest.mark.parametrize(
+    ("agents", "said"),
+    [
+        ([], "there is no agent; start one with: mesos-actor start"),
+        ([{"cpus": 1, "mem": 9000}, {"cpus": 1.05, "mem": 100}], "a call takes cpus:1.1;mem:164 with its worker, the"),
+        (
+            [{"cpus": 1, "mem": 10}, {"cpus": 2, "mem": 164, "ports": "[1-9]"}],
+            "all agents are in use; see: mesos-actor",
+        ),
+    ],
+)
+def test_a_line_says_why_nothing_runs_once(agents: list[dict[str, Any]], said: str) -> None:
+    bench = Bench()
+    bench.submit(1)
+
+    look(bench, *agents)
+    look(bench, *agents)
+
+    assert len(bench.told) == 1
+    assert bench.told[0].startswith("no call runs yet: ") and said in bench.told[0]
+
+
+def test_a_master_that_does_not_answer_is_named() -> None:
+    bench = Bench()
+    bench.submit(1)
+    bench.effects(lambda: bench.driver.on_link_lost(bench.ctx, node_of(MASTER)))
+    assert not bench.framework.connected
+
+    bench.timer("user/waits")
+
+    assert "no master answers at 10.0.0.1:5050" in bench.told[0]
+
+
+def test_nothing_is_said_while_calls_run() -> None:
+    bench = Bench()
+    assert SetTimer("user/waits", 5_000_000) in bench.submit(1, 2)
+    (task,) = bench.offer(cpus=1.1)
+    assert CancelTimer("user/waits") in bench.ctx.effects
+
+    assert SetTimer("user/waits", 5_000_000) in bench.update(task, TaskState.FINISHED, b"V")

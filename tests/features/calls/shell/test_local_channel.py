@@ -16,11 +16,9 @@ from msgspec.structs import replace
 from mesos_actor.actors import callbacks
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.framework import Closing
-from mesos_actor.features.calls.shell.framing import framed, read_framed
-from mesos_actor.features.calls.shell.futures import Calls
-from mesos_actor.features.calls.shell.loans import UNREAD, Returned
-from mesos_actor.features.calls.shell.local_channel import MAX_LOCAL_CALL_BYTES, LocalChannel
-from mesos_actor.features.calls.shell.wire import ENDED, LaneAddress, channel_name
+from mesos_actor.features.calls.shell.futures import MAX_LOCAL_CALL_BYTES, Calls, LocalChannel
+from mesos_actor.features.calls.shell.state import UNREAD, Returned
+from mesos_actor.features.calls.shell.wire import ENDED, LaneAddress, channel_name, framed, read_framed
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.runtime.logs import MemoryLog
 

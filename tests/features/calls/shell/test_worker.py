@@ -22,7 +22,6 @@ import pytest
 from mesos_actor.actors.actor import Context, Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
 from mesos_actor.features.calls.shell.content import CallContent, Content
-from mesos_actor.features.calls.shell.files import AHEAD_BYTES
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
 from mesos_actor.features.calls.shell.wire import (
@@ -38,7 +37,7 @@ from mesos_actor.features.calls.shell.wire import (
     Wanted,
     WorkerSettings,
 )
-from mesos_actor.features.calls.shell.worker import CallableExecutor, CallOutcome, CallProcess
+from mesos_actor.features.calls.shell.worker import AHEAD_BYTES, CallableExecutor, CallOutcome, CallProcess
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import (

@@ -13,8 +13,8 @@ import pytest
 from mesos_actor import InProcessCluster
 from mesos_actor.features.calls.shell.modules import OwnModules
 from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES
-from mesos_actor.features.user_actors.shell.code import load
 from mesos_actor.features.user_actors.shell.packing import pack
+from mesos_actor.features.user_actors.shell.worker import load
 
 SCRIPT = """
 from __future__ import annotations
@@ -56,7 +56,7 @@ with mesos_actor.InProcessCluster() as cluster:
 """
 WORKER = """
 import pathlib, mesos_actor
-from mesos_actor.features.user_actors.shell.code import load
+from mesos_actor.features.user_actors.shell.worker import load
 
 with mesos_actor.InProcessCluster() as cluster:
     actor = cluster.spawn(load(pathlib.Path("../code").read_bytes(), pathlib.Path.cwd()))

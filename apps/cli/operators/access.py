@@ -95,7 +95,7 @@ def _warn_of_agents(cluster: Connection, table: AccessTable) -> None:
     hosts: dict[str, list[str]] = {}
     for row in cluster.query("agents"):
         for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
-            hosts.setdefault(UNENFORCED.get(name, name), []).append(row["hostname"])
+            hosts.setdefault(UNENFORCED.get(name) or name, []).append(row["hostname"])
     for text, names in hosts.items():
         note(f"warning: {_some(sorted(names), 'agents --json')}: {text}")
 

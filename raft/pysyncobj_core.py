@@ -11,12 +11,10 @@ program are not affected.
 
 from __future__ import annotations
 
-import _socket
 import hashlib
 import importlib.metadata
 import importlib.util
 import random
-import socket
 import sys
 import zlib
 from pathlib import Path
@@ -29,14 +27,8 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from ..protocol.errors import ConfigError
+from ..runtime.socket_repair import restore_inet_ntop
 from .log import Journal
-
-
-def restore_inet_ntop() -> None:
-    """Restore `socket.inet_ntop`. pysyncobj replaces it, for the whole program, with a function that works only on
-    Windows (findings/pysyncobj-import-breaks-inet-ntop.sh)."""
-    socket.inet_ntop = _socket.inet_ntop
-
 
 restore_inet_ntop()
 
@@ -62,6 +54,8 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     """A leader steps down after this long without replies from a majority."""
     lost_link_ms: int = 100
     """A follower whose link to the leader broke (kill -9 closes it at once) requests votes within this time."""
+    teams_election_ms: int = 3_000
+    """Replaces `election_min_ms` for a known leader of several teams, because one team can make its steps long."""
 
 
 class Hooks(Protocol):

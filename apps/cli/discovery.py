@@ -44,8 +44,8 @@ def endpoints(
     A copy leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
     and --json, each line is a JSON array. A watch continues through changes of leader and outages of the masters.
     """
+    from ...features.dns.shell.endpoints import read_endpoints, watch_endpoints
     from ...runtime.client import Client
-    from ...runtime.endpoints import read_endpoints, watch_endpoints
 
     async def once(client: Client) -> None:
         found = await read_endpoints(client, service)
@@ -81,10 +81,10 @@ def dns(
     import asyncio
 
     from ...features.dns.shell.cache import EndpointCache
+    from ...features.dns.shell.endpoints import refreshed
     from ...features.dns.shell.server import serving
     from ...features.dns.shell.zone import Zone
     from ...runtime.client import Client
-    from ...runtime.endpoints import refreshed
 
     async def serve(client: Client) -> None:
         cache = EndpointCache(partial(refreshed, client), lambda text: note(f"mesos-actor: {text}"))

@@ -31,8 +31,8 @@ from ...protocol.messages.exec_sessions import (
     WriteExec,
 )
 from ...protocol.messages.values import Command
+from ...runtime.agent_client import result_of, running_task
 from ...runtime.client import Client, Row, new_id
-from ...runtime.exec_requests import result_of, running_task
 from ...runtime.loop_signals import loop_signals
 from .exit_status import Exit
 from .foreign_output import Filter, output_filter

@@ -60,7 +60,7 @@ def signal_command(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Send a signal to a running task's command, but not to that command's children."""
-    from ...runtime.exec_requests import send_signal
+    from ...runtime.agent_client import send_signal
     from .exec_client import signal_number
 
     number = signal_number(signal)

@@ -11,10 +11,10 @@ from typing import TypeVar
 
 from ...protocol.errors import MesosActorError, NotFound
 from ...protocol.ids import is_sidecar
+from ...runtime.agent_client import SandboxClient
 from ...runtime.client import Client, Row, find_task, new_id
 from ...runtime.connection import Connection
 from ...runtime.progress import activity
-from ...runtime.sandbox_client import SandboxClient
 from .foreign_output import output_filter
 from .output import dropped_text, note, size, truncated_text
 

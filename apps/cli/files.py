@@ -23,7 +23,7 @@ COLUMNS = (
 
 
 def _checked(path: str) -> str:
-    from ...runtime.sandbox_client import check_path
+    from ...runtime.agent_client import check_path
 
     check_path(path, "PATH")
     return path
@@ -80,7 +80,7 @@ def tail(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print the last lines of a file of a task's sandbox."""
-    from ...runtime.sandbox_client import SandboxClient
+    from ...runtime.agent_client import SandboxClient
     from .file_transfer import in_sandbox, print_file
 
     async def work(sandbox: SandboxClient) -> None:

@@ -321,7 +321,7 @@ def logs(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print what a task wrote, straight from its agent; also after it ended, as long as the master remembers it."""
-    from ...runtime.sandbox_client import SandboxClient, check_path
+    from ...runtime.agent_client import SandboxClient, check_path
     from .file_transfer import in_sandbox, print_file
 
     path = file or ("stderr" if stderr else "stdout")

@@ -25,9 +25,9 @@ from ....features.jobs.specs.jobs import BatchSpec
 from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
 from ....protocol.messages.command_values import OutputFile
 from ....protocol.messages.history import QueryHistory
+from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client, Row, new_id
 from ....runtime.connection import Connection
-from ....runtime.sandbox_client import SandboxClient
 from ..file_transfer import copy_files
 from ..output import note
 from . import jobs

@@ -14,10 +14,10 @@ from ....protocol.ids import FrameworkId, TaskId
 from ....protocol.messages.clients import KillByOperator
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.task_state import TaskState
+from ....runtime.agent_client import send_signal
 from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
-from ....runtime.exec_requests import send_signal
 from ..results import JobState
 from .scheduler_thread import promise
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from ....protocol.errors import InvalidInput, Unavailable
-from ....runtime.sandbox_client import check_path
+from ....runtime.agent_client import check_path
 from ...jobs.batch.order import Group
 from ...jobs.specs.checks import check_text
 from ...jobs.specs.jobs import TaskSpec

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ....actors.endpoint_list import EndpointList
 from ....protocol.errors import MesosActorError, Unavailable
-from ....runtime.endpoints import poll_interval_s
+from .endpoints import poll_interval_s
 
 MAX_SERVICES = 10_000
 """Limit on cached lists. Unknown names are not cached, so they cannot evict a service."""

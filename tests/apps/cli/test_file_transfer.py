@@ -15,8 +15,8 @@ from mesos_actor.isolation.sandbox import ReadError, read_piece
 from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.protocol.messages.listings import FileList, ListFiles
-from mesos_actor.runtime import sandbox_client
-from mesos_actor.runtime.sandbox_client import SandboxClient
+from mesos_actor.runtime import agent_client as sandbox_client
+from mesos_actor.runtime.agent_client import SandboxClient
 
 
 @pytest.fixture

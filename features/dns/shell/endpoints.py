@@ -6,9 +6,9 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 
-from ..actors.endpoint_list import Endpoint, EndpointList
-from ..protocol.errors import NotFound, Unavailable
-from .client import Client
+from ....actors.endpoint_list import Endpoint, EndpointList
+from ....protocol.errors import NotFound, Unavailable
+from ....runtime.client import Client
 
 POLL_S = 0.2
 POLL_PER_ENDPOINT_S = 0.000_2

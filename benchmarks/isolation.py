@@ -222,7 +222,7 @@ class Apart(BaseIsolator):
     name = "apart"
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
-        plan = Confinement(pid=True, mount=True, ipc=True, uts=True, cgroup=True, network="loopback")
+        plan = Confinement(network="loopback")
         return Contribution(fields={"confine": fields_of(plan)})
 
 

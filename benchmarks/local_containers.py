@@ -17,7 +17,7 @@ from mesos_actor.isolation.cgroups.host import find
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.launcher.wire import OUTPUT_NAME
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
-from mesos_actor.isolation.pipeline.isolator import Isolator
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, local
 from mesos_actor.protocol.messages.base import Message
@@ -184,7 +184,7 @@ def processes(work_dir: Path) -> Made:
     return ProcessContainerizer(work_dir, launcher_idle_s=30), None
 
 
-def isolated(work_dir: Path, more: Sequence[Isolator] = ()) -> Made:
+def isolated(work_dir: Path, more: Sequence[BaseIsolator] = ()) -> Made:
     """Build a containerizer with one cgroup per container."""
     tree = Path(find().own, tree_name(work_dir))
     config = ContainerizerConfig(work_dir=work_dir, executor_environment=lambda _: {})

@@ -27,7 +27,7 @@ from .network.connections import ConnectionSweeper
 from .network.isolator import NetworkIsolator
 from .network.port_filter import PortsIsolator
 from .pipeline.exit_reports import EXIT_REPEAT_US
-from .pipeline.isolator import BaseIsolator, Isolator
+from .pipeline.isolator import BaseIsolator
 from .pipeline.paths import sandboxes_of
 from .pipeline.periodic import PeriodicIsolator
 from .pipeline.pipeline import ProcessContainerizer
@@ -50,7 +50,7 @@ class LinuxContainerizer(ProcessContainerizer):
         config: ContainerizerConfig,
         launcher_idle_s: float = IDLE_S,
         exit_repeat_us: int = EXIT_REPEAT_US,
-        more: Sequence[Isolator] = (),
+        more: Sequence[BaseIsolator] = (),
     ) -> None:
         super().__init__(
             config.work_dir,
@@ -62,7 +62,7 @@ class LinuxContainerizer(ProcessContainerizer):
         )
 
 
-def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
+def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
     """The agent's isolators, in preparation order. Only a root agent has a bridge, and filters ports and devices
     (devices/filter.py). The kernel denies filtering to other users, whose containers cannot create devices in their
     user namespace."""
@@ -70,7 +70,7 @@ def isolators_of(config: ContainerizerConfig) -> list[Isolator]:
     work_dir = config.work_dir.absolute()
     name = tree_name(work_dir)
     tree = make_tree(config.cgroup_root, name)
-    isolators: list[Isolator] = [
+    isolators: list[BaseIsolator] = [
         CgroupIsolator(tree, settings.container_pids_limit or UNLIMITED, str(sandboxes_of(work_dir))),
         TeamWeightsIsolator(tree),
         ProcessorsIsolator(tree, work_dir / "processors"),

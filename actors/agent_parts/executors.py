@@ -112,7 +112,7 @@ class Executors:
             if self._workload.is_full_for(framework.info.principal, self._settings.max_executors, executors=True):
                 return f"The agent runs {self._workload.executor_count} executors already (max_executors)"
             name = run_id(info.executor_id, ctx.rng.getrandbits(48))
-            executor = Executor(framework.framework_id, role, info, name)
+            executor = Executor.new(framework.framework_id, role, info, name)
             executor.has_published_ports = self._workload.access.is_kept_off_host_network(framework.info.principal)
             self._workload.add_executor(framework, executor)
             ctx.persist(executor.record_key, executor.record(self._settings.boot_id))

@@ -105,7 +105,7 @@ class Recovery:
             self._workload.counters.recovery_errors += 1
             ctx.warn("record_without_framework", framework=record.framework_id)
             return
-        executor = Executor(record.framework_id, record.role, record.executor, record.container_id)
+        executor = Executor.new(record.framework_id, record.role, record.executor, record.container_id)
         executor.must_stop, executor.has_published_ports = record.must_stop, record.has_published_ports
         self._workload.add_executor(framework, executor)
 

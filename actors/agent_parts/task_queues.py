@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 
+import msgspec
 from msgspec.structs import replace
 
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
@@ -31,17 +32,14 @@ TIMER = "queue:"
 NOT_STARTED = "the task before it was not started"
 
 
-class Queue:
+class Queue(msgspec.Struct, eq=False):
     """The tasks of `order` that wait for the end of the task `running`."""
 
-    __slots__ = ("name", "order", "running", "tasks")
-
-    def __init__(self, name: str, order: RunTasks, running: TaskId) -> None:
-        self.name = name
-        self.order = order
-        self.running = running
-        #: Their records, which name their containers.
-        self.tasks: deque[TaskRecord] = deque()
+    name: str
+    order: RunTasks
+    running: TaskId
+    tasks: deque[TaskRecord] = msgspec.field(default_factory=deque)
+    """Their records, which name their containers."""
 
 
 class TaskQueues:

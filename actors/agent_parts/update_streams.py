@@ -27,6 +27,7 @@ import heapq
 import itertools
 from collections import deque
 
+import msgspec
 from msgspec.structs import replace
 
 from ...protocol.backoff import Backoff
@@ -73,63 +74,39 @@ class UpdateVerdict(enum.Enum):
     """The stream is full: do not acknowledge, so that the executor retries."""
 
 
-class Stream:
+class Stream(msgspec.Struct, eq=False):
     """The updates of one launch of one task. `state` is its newest state; changed by UpdateStreams only."""
 
-    __slots__ = (
-        "checks",
-        "due_us",
-        "ended",
-        "framework_id",
-        "healthy",
-        "heap_us",
-        "history",
-        "in_flight",
-        "is_bulky",
-        "key",
-        "kill_grace_ms",
-        "next_number",
-        "pending",
-        "received",
-        "record_key",
-        "retries_us",
-        "run_id",
-        "running_since_us",
-        "saved",
-        "sidecar_failure",
-        "state",
-        "task_id",
-    )
+    framework_id: FrameworkId
+    task_id: TaskId
+    run_id: ContainerId
+    retries_us: Backoff[int]
+    key: TaskKey = (FrameworkId(""), TaskId(""))
+    record_key: str = ""
+    state: TaskState = TaskState.STAGING
+    next_number: int = 0
+    running_since_us: int = 0
+    pending: deque[Status] = msgspec.field(default_factory=deque)
+    received: deque[str] | None = None
+    in_flight: int = 0
+    due_us: int = 0
+    heap_us: int = 0
+    saved: bool = False
+    is_bulky: bool = False
+    """Whether its record may have large updates, which must not stay in it as history."""
+    history: list[Change] = []
+    """The task's states since its launch; empty if this agent never had the task."""
+    ended: TaskReport | None = None
+    """The task's final report, set when it ends."""
+    healthy: bool | None = None
+    checks: CheckState | None = None
+    """Set when a command task with checks has started."""
+    kill_grace_ms: int | None = None
+    sidecar_failure: str = ""
 
-    def __init__(
-        self, framework_id: FrameworkId, task_id: TaskId, run_id: ContainerId, retries_us: Backoff[int]
-    ) -> None:
-        self.framework_id = framework_id
-        self.task_id = task_id
-        self.key: TaskKey = (framework_id, task_id)
-        self.record_key = f"stream/{framework_id}/{run_id}"
-        self.run_id = run_id
-        self.state = TaskState.STAGING
-        self.next_number = 0
-        self.running_since_us = 0
-        self.pending: deque[Status] = deque()
-        self.received: deque[str] | None = None
-        self.in_flight = 0
-        self.retries_us = retries_us
-        self.due_us = 0
-        self.heap_us = 0
-        self.saved = False
-        #: whether its record may have large updates, which must not stay in it as history
-        self.is_bulky = False
-        #: the task's states since its launch; empty if this agent never had the task
-        self.history: list[Change] = []
-        #: the task's final report, set when it ends
-        self.ended: TaskReport | None = None
-        self.healthy: bool | None = None
-        #: set when a command task with checks has started
-        self.checks: CheckState | None = None
-        self.kill_grace_ms: int | None = None
-        self.sidecar_failure = ""
+    def __post_init__(self) -> None:
+        self.key = (self.framework_id, self.task_id)
+        self.record_key = f"stream/{self.framework_id}/{self.run_id}"
 
     @property
     def terminal(self) -> bool:

@@ -50,50 +50,33 @@ def task_key(framework_id: FrameworkId, task_id: TaskId) -> str:
     return f"task/{framework_id}/{task_id}"
 
 
-class TaskRun:
+class TaskRun(msgspec.Struct, eq=False):
     """One launch of one task, from RunTasks to the acknowledgement of its end. Its stream holds its state."""
 
-    __slots__ = (
-        "container_id",
-        "executor",
-        "framework_id",
-        "group_container",
-        "has_queue",
-        "kill_grace_ms",
-        "killed_by",
-        "origin",
-        "overdue",
-        "owes_delay",
-        "pid",
-        "role",
-        "stream",
-        "task",
-    )
+    framework_id: FrameworkId
+    role: Role
+    task: Task
+    container_id: ContainerId
+    stream: Stream
+    group_container: ContainerId = ContainerId("")
+    """As in LaunchContainer."""
+    origin: LaunchOrigin | None = None
+    pid: int = 0
+    """The main process of a command task; 0 until it has started."""
+    executor: Executor | None = None
+    kill_grace_ms: int | None = None
+    """The grace period of the latest kill request; None if there was none."""
+    killed_by: Principal = Principal("")
+    """The principal that requested the kill, unless the framework did."""
+    has_queue: bool = False
+    """Tasks are queued behind it, so its updates may wait for theirs."""
+    overdue: bool = False
+    """Its `max_completion_ms` has passed."""
+    owes_delay: bool = False
+    """Its shutdown delay must pass before the first signal."""
 
-    def __init__(
-        self, framework_id: FrameworkId, role: Role, task: Task, container_id: ContainerId, stream: Stream
-    ) -> None:
-        self.framework_id = framework_id
-        self.role = role
-        self.task = task
-        self.container_id = container_id
-        self.stream = stream
-        #: As in LaunchContainer.
-        self.group_container = ContainerId("")
-        self.origin: LaunchOrigin | None = None
-        #: The main process of a command task; 0 until it has started.
-        self.pid = 0
-        self.executor: Executor | None = None
-        #: The grace period of the latest kill request; None if there was none.
-        self.kill_grace_ms: int | None = None
-        #: the principal that requested the kill, unless the framework did
-        self.killed_by = Principal("")
-        #: Tasks are queued behind it, so its updates may wait for theirs.
-        self.has_queue = False
-        #: Its `max_completion_ms` has passed.
-        self.overdue = False
-        #: Its shutdown delay must pass before the first signal.
-        self.owes_delay = task.shutdown_delay_ms > 0
+    def __post_init__(self) -> None:
+        self.owes_delay = self.task.shutdown_delay_ms > 0
 
     @property
     def record_key(self) -> str:
@@ -131,56 +114,40 @@ class TaskRun:
         )
 
 
-class Executor:
+class Executor(msgspec.Struct, eq=False):
     """One custom executor, from the launch request for its container until its exit is reported."""
 
-    __slots__ = (
-        "address",
-        "channel",
-        "container_id",
-        "ending",
-        "framework_id",
-        "has_published_ports",
-        "in_doubt",
-        "info",
-        "must_stop",
-        "pid",
-        "registered",
-        "role",
-        "runs",
-        "size_told",
-        "stopping",
-        "total",
-    )
+    framework_id: FrameworkId
+    role: Role
+    info: ExecutorInfo
+    container_id: ContainerId
+    total: Total
+    """Total resources of the executor and its tasks."""
+    address: Address = Address("")
+    """Where it can be reached; empty before it has registered and while its link is lost."""
+    channel: Callable[[Context, Message], None] | None = None
+    """Delivers messages to an executor of the HTTP API; None: they are sent to `address`."""
+    pid: int = 0
+    """The main process; 0 until it has started."""
+    registered: bool = False
+    """It has registered once, perhaps with a former incarnation of the agent."""
+    stopping: bool = False
+    must_stop: bool = False
+    """Its shutdown was requested, perhaps from a former incarnation of the agent."""
+    in_doubt: bool = False
+    """Whether a reconciliation is scheduled, in case a message to the executor gets no response."""
+    ending: TaskOutcome | None = None
+    """The outcome for its tasks when the container exits, if there is a more specific one than the exit."""
+    has_published_ports: bool = False
+    """As in ExecutorRecord."""
+    size_told: UpdateContainer | None = None
+    """The size last requested for its container; None if unknown since the agent started."""
+    runs: dict[TaskId, TaskRun] = {}
+    """Its tasks that have not ended; changed by `take` and `let_go` alone."""
 
-    def __init__(self, framework_id: FrameworkId, role: Role, info: ExecutorInfo, container_id: ContainerId) -> None:
-        self.framework_id = framework_id
-        self.role = role
-        self.info = info
-        self.container_id = container_id
-        #: Where it can be reached; empty before it has registered and while its link is lost.
-        self.address = Address("")
-        #: Delivers messages to an executor of the HTTP API; None: they are sent to `address`.
-        self.channel: Callable[[Context, Message], None] | None = None
-        #: The main process; 0 until it has started.
-        self.pid = 0
-        #: It has registered once, perhaps with a former incarnation of the agent.
-        self.registered = False
-        self.stopping = False
-        #: Its shutdown was requested, perhaps from a former incarnation of the agent.
-        self.must_stop = False
-        #: Whether a reconciliation is scheduled, in case a message to the executor gets no response.
-        self.in_doubt = False
-        #: The outcome for its tasks when the container exits, if there is a more specific one than the exit.
-        self.ending: TaskOutcome | None = None
-        #: As in ExecutorRecord.
-        self.has_published_ports = False
-        #: Total resources of the executor and its tasks.
-        self.total = Total(info.resources, info.limits)
-        #: The size last requested for its container; None if unknown since the agent started.
-        self.size_told: UpdateContainer | None = None
-        #: Its tasks that have not ended; changed by `take` and `let_go` alone.
-        self.runs: dict[TaskId, TaskRun] = {}
+    @classmethod
+    def new(cls, framework_id: FrameworkId, role: Role, info: ExecutorInfo, container_id: ContainerId) -> Executor:
+        return cls(framework_id, role, info, container_id, Total(info.resources, info.limits))
 
     def send(self, ctx: Context, message: Message) -> None:
         """Send a message to the executor, which must be connected."""
@@ -212,34 +179,21 @@ class Executor:
         return ExecutorReport(self.framework_id, self.info, self.role, self.container_id)
 
 
-class HostedFramework:
+class HostedFramework(msgspec.Struct, eq=False):
     """A framework with tasks or executors here. `leaving`: it was removed, and its containers are being terminated."""
 
-    __slots__ = (
-        "executors",
-        "former_roles",
-        "framework_id",
-        "group_executors",
-        "groups",
-        "info",
-        "leaving",
-        "left_us",
-        "runs",
-    )
-
-    def __init__(self, framework_id: FrameworkId, info: FrameworkInfo, former_roles: tuple[Role, ...] = ()) -> None:
-        self.framework_id = framework_id
-        self.info = info
-        self.former_roles = former_roles
-        self.leaving = False
-        #: when it was removed, as far as is known here
-        self.left_us = 0
-        self.runs: dict[TaskId, TaskRun] = {}
-        #: The runs of each task group.
-        self.groups: dict[str, dict[TaskId, TaskRun]] = {}
-        #: The runs of each `Task.group_executor`.
-        self.group_executors: dict[str, dict[TaskId, TaskRun]] = {}
-        self.executors: dict[ExecutorId, Executor] = {}
+    framework_id: FrameworkId
+    info: FrameworkInfo
+    former_roles: tuple[Role, ...] = ()
+    leaving: bool = False
+    left_us: int = 0
+    """When it was removed, as far as is known here."""
+    runs: dict[TaskId, TaskRun] = {}
+    groups: dict[str, dict[TaskId, TaskRun]] = {}
+    """The runs of each task group."""
+    group_executors: dict[str, dict[TaskId, TaskRun]] = {}
+    """The runs of each `Task.group_executor`."""
+    executors: dict[ExecutorId, Executor] = {}
 
     @property
     def record_key(self) -> str:

@@ -15,8 +15,9 @@ import functools
 import os
 import select
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
+from typing import TypeVar
 
 from .files import CgroupNode
 from .limits import DEFAULTS, NOT_EVERYWHERE, Write
@@ -32,6 +33,7 @@ BUSY_PAUSE_S = 0.001
 MAX_DEPTH = 32
 """Levels of cgroups below a container that are removed with it."""
 
+T = TypeVar("T")
 GONE = (errno.ENOENT, errno.ENODEV)
 
 
@@ -62,19 +64,9 @@ class Cgroup:
     def exists(self) -> bool:
         return Path(self.directory).is_dir()
 
-    def enter(self, pid: int) -> None:
-        """Move one process into the cgroup."""
-        with explained(self.procs_path, str(pid)):
-            self.node.core.procs = pid
-
     def pids(self) -> tuple[int, ...]:
         """The processes directly in this cgroup, without descendant cgroups. Empty if the cgroup is gone."""
-        try:
-            return tuple(self.node.core.procs)
-        except OSError as error:
-            if error.errno in GONE:
-                return ()
-            raise failed(self.procs_path, "", error) from None
+        return tuple(self._read(lambda: self.node.core.procs) or ())
 
     def apply(self, writes: Iterable[Write]) -> None:
         """Write the limits. If one write fails, the earlier ones are rolled back."""
@@ -136,33 +128,24 @@ class Cgroup:
 
     def usage(self) -> CgroupUsage | None:
         """Current usage; None if the cgroup is gone."""
-        try:
-            return usage_of(self.node)
-        except OSError as error:
-            if error.errno in GONE:
-                return None
-            raise failed(self.directory, "", error) from None
+        return self._read(lambda: usage_of(self.directory))
 
     def totals(self) -> CgroupTotals | None:
         """Total usage of a terminated container; None if the cgroup is gone."""
-        try:
-            return totals_of(self.directory)
-        except OSError as error:
-            if error.errno in GONE:
-                return None
-            raise failed(self.directory, "", error) from None
+        return self._read(lambda: totals_of(self.directory))
 
     def is_populated(self) -> bool:
         """Whether the cgroup or a descendant has a live process."""
-        return self._event("populated") == 1
+        return self._read(lambda: self.node.core.events.get("populated")) == 1
 
-    def _event(self, name: str) -> int | None:
+    def _read(self, read: Callable[[], T]) -> T | None:
+        """Return the result of `read`, or None if the cgroup is gone."""
         try:
-            return self.node.core.events.get(name)
+            return read()
         except OSError as error:
             if error.errno in GONE:
                 return None
-            raise failed(f"{self.directory}/cgroup.events", "", error) from None
+            raise failed(os.fsdecode(error.filename or self.directory), "", error) from None
 
     def signal_kill(self) -> None:
         """Send SIGKILL to all processes in the cgroup and its descendants, including frozen ones and concurrent forks.

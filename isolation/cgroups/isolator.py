@@ -32,7 +32,7 @@ from ..pipeline.isolator import (
     Limitation,
 )
 from .cgroup import Cgroup, CgroupError
-from .events import CgroupEvents, ForkRefused, OomKilled
+from .events import CgroupEvents, OomKilled
 from .limits import MEM_MIN_BYTES, UNLIMITED, DeviceLimit, Limits, Write, writes_of
 from .oom_log import KernelLog
 from .team_weights import weighted_millicpus
@@ -41,7 +41,7 @@ from .usage import CgroupTotals
 
 MIB = 1 << 20
 WATCH_AFTER_S = 1.0
-"""Age at which a container starts being watched for events. Most exit sooner and are not worth three inotify
+"""Age at which a container starts being watched for events. Most exit sooner and are not worth two inotify
 watches."""
 
 CLEANUP_S = 10.0
@@ -129,7 +129,7 @@ class CgroupIsolator(BaseIsolator):
             cgroup = self._cgroup(container_id)
             try:
                 if self._events is not None and cgroup.exists():
-                    self._events.watch(cgroup, limits_only=True)
+                    self._events.watch(cgroup)
             except CgroupError as error:
                 # The files are still read at the exit, so the events are only delayed.
                 self._say("cgroup_not_watched", container=container_id, error=str(error))
@@ -199,15 +199,15 @@ class CgroupIsolator(BaseIsolator):
             processes=found.pids if found.pids is not None else usage.processes,
             cpu_time_ms=found.cpu_us // 1_000,
             rss_bytes=found.memory_bytes if found.memory_bytes is not None else usage.rss_bytes,
-            memory_peak_bytes=found.memory_peak_bytes or 0,
+            memory_peak_bytes=found.memory_peak_bytes,
             memory_limit_bytes=most or 0,
             cpus_limit_milli=quota * 1_000 // period_us if quota is not None else 0,
             throttled_ms=found.throttled_us // 1_000,
-            read_bytes=sum(device.read_bytes for device in found.devices),
-            write_bytes=sum(device.write_bytes for device in found.devices),
-            cpu_stall_ms=found.cpu_stall.some_us // 1_000 if found.cpu_stall is not None else 0,
-            memory_stall_ms=found.memory_stall.some_us // 1_000 if found.memory_stall is not None else 0,
-            io_stall_ms=found.io_stall.some_us // 1_000 if found.io_stall is not None else 0,
+            read_bytes=found.read_bytes,
+            write_bytes=found.write_bytes,
+            cpu_stall_ms=found.cpu_stall_us // 1_000,
+            memory_stall_ms=found.memory_stall_us // 1_000,
+            io_stall_ms=found.io_stall_us // 1_000,
             oom_kills=found.oom_kills,
             forks_refused=found.pids_max_events,
         )
@@ -253,7 +253,7 @@ class CgroupIsolator(BaseIsolator):
         for event in self._events.read():
             if isinstance(event, OomKilled):
                 self._say("container_oom_killed", container=event.container_id, processes=event.processes)
-            elif isinstance(event, ForkRefused):
+            else:
                 self._say("container_fork_refused", container=event.container_id, times=event.times)
 
     def _say(self, event: str, **fields: object) -> None:

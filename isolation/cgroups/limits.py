@@ -11,7 +11,7 @@ contention, and a limit is never exceeded. By file:
     memory.max        limit, or the request if no limit is set (as in Mesos); enforced by the OOM killer
     memory.swap.max   0 by default, because swapping would bypass the memory limit
     memory.oom.group  1: the OOM killer kills the whole container, not a single process
-    pids.max, io.max, io.weight, hugetlb.SIZE.max and .rsvd.max, cpuset.cpus, cpuset.mems: written only if set
+    pids.max, io.max, io.weight, hugetlb.SIZE.max and .rsvd.max: written only if set
 
 Kernel document: Documentation/admin-guide/cgroup-v2.rst. All values are integers: thousandths of a cpu, bytes,
 microseconds.
@@ -55,7 +55,6 @@ MAX_DEVICES: Final = 256
 MAX_DEVICE_MAJOR: Final = (1 << 12) - 1
 MAX_DEVICE_MINOR: Final = (1 << 20) - 1
 MAX_CPU: Final = 8_191
-MAX_MEMORY_NODE: Final = 1_023
 MAX_PAGE_SIZES: Final = 8
 
 NOT_EVERYWHERE: Final = frozenset({"memory.swap.max"})
@@ -71,8 +70,6 @@ DEFAULTS: Final = {
     "memory.max": "max",
     "pids.max": "max",
     "io.weight": "default 100",
-    "cpuset.cpus": "\n",
-    "cpuset.mems": "\n",
 }
 """File contents in a new cgroup. Writes of these values can be skipped."""
 
@@ -115,26 +112,15 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """1 to 10000, default 100. The effect depends on the host's I/O scheduler."""
     devices: tuple[DeviceLimit, ...] = ()
     huge_pages: tuple[HugePages, ...] = ()
-    cpuset_cpus: tuple[int, ...] | None = None
-    """Run only on these processors. Empty: inherit from the parent cgroup. None: leave unchanged."""
-    cpuset_mems: tuple[int, ...] | None = None
-    """Allocate memory only from these NUMA nodes. Empty and None are as for `cpuset_cpus`."""
 
 
 def writes_of(limits: Limits) -> tuple[Write, ...]:
-    """The ordered writes that apply `limits`, replacing any previous cpu and memory settings. The pids, io, hugetlb and
-    cpuset settings stay unchanged unless they are set explicitly.
+    """The ordered writes that apply `limits`, replacing any previous cpu and memory settings. The pids, io and hugetlb
+    settings stay unchanged unless they are set explicitly.
 
     Raises InvalidInput naming the field, its value and the fix.
     """
-    return (
-        *_cpu(limits),
-        *_memory(limits),
-        *_pids(limits),
-        *_io(limits),
-        *_hugetlb(limits),
-        *_cpuset(limits),
-    )
+    return (*_cpu(limits), *_memory(limits), *_pids(limits), *_io(limits), *_hugetlb(limits))
 
 
 def weight_of(cpus_request_milli: int) -> int:
@@ -272,21 +258,6 @@ def page_size_name(page_bytes: int) -> str:
         if page_bytes >= 1 << shift:
             return f"{page_bytes >> shift}{unit}"
     return f"{page_bytes >> 10}KB"
-
-
-def _cpuset(limits: Limits) -> list[Write]:
-    writes: list[Write] = []
-    for field, numbers, most in (
-        ("cpuset_cpus", limits.cpuset_cpus, MAX_CPU),
-        ("cpuset_mems", limits.cpuset_mems, MAX_MEMORY_NODE),
-    ):
-        if numbers is None:
-            continue
-        _check_many(field, numbers, most + 1)
-        for number in numbers:
-            _check(field, number, 0, most)
-        writes.append(Write("cpuset", field.replace("_", "."), list_of(numbers)))
-    return writes
 
 
 def _check(field: str, value: int, least: int, most: int) -> None:

@@ -3,7 +3,7 @@
     <own>/                         the detected or configured subtree (host.py); enables controllers for its children
     <own>/mesos-actor-self         the agent's own processes, unless <own> is the root of the hierarchy
     <own>/mesos-actor/             the tree: has no processes; every child is a container or a team
-    <own>/mesos-actor/<container>  limits and processes; a pod's cgroup contains only its members' cgroups
+    <own>/mesos-actor/<container>  limits and processes
     <own>/mesos-actor/_team.<team> the parent of a team's containers, while it has any
 
 Two agents on a host use different subtrees or names. The layout follows from a kernel rule: a non-root cgroup that has
@@ -31,6 +31,7 @@ TREE = "mesos-actor"
 TEAM_PREFIX = "_team."
 """Begins the name of a team's cgroup, and never that of a container's (`_directory_of`)."""
 
+OPTIONAL = ("cpuset", "io", "hugetlb")
 MAX_ROUNDS = 100
 """Maximum passes to move the agent's processes to their own cgroup; they may fork during a pass."""
 
@@ -58,12 +59,12 @@ class CgroupTree:
         #: Held while a team's cgroup is made, gets a child, or is removed.
         self._lock = threading.Lock()
 
-    def of(self, container_id: str, parent: Cgroup | None = None) -> Cgroup:
+    def of(self, container_id: str) -> Cgroup:
         """The handle of a container's cgroup, whether it exists or not."""
         name = _directory_of(container_id)
-        if parent is None and (team := self._teams.get(name)):
+        if team := self._teams.get(name):
             return Cgroup(container_id, f"{self.directory}/{TEAM_PREFIX}{team}/{name}")
-        return Cgroup(container_id, f"{parent.directory if parent else self.directory}/{name}")
+        return Cgroup(container_id, f"{self.directory}/{name}")
 
     def of_team(self, team: str) -> Cgroup:
         """The handle of the cgroup of a `team_key`, whether it exists or not."""
@@ -73,17 +74,10 @@ class CgroupTree:
         """The team whose cgroup holds the container's, in the form of `team_key`; empty if none does."""
         return self._teams.get(_directory_of(container_id), "") if self._teams else ""
 
-    def create(
-        self, container_id: str, writes: Iterable[Write] = (), parent: Cgroup | None = None, team: str = ""
-    ) -> Cgroup:
-        """Create a container's cgroup with the given limits; leaves nothing behind on failure. `parent` is its pod,
-        which must have no processes of its own; `team` is a `team_key`. A cgroup left by a dead agent must be destroyed
-        first."""
-        cgroup = self.of(container_id, self.of_team(team) if team else parent)
-        if team:
-            self._add_to_team(cgroup, self.of_team(team))
-        else:
-            self._add(cgroup, parent)
+    def create(self, container_id: str, writes: Iterable[Write] = (), team: str = "") -> Cgroup:
+        """Create a container's cgroup with the given limits; leaves nothing behind on failure. `team` is a `team_key`.
+        A cgroup left by a dead agent must be destroyed first."""
+        cgroup = self._add_to_team(container_id, self.of_team(team)) if team else _make(self.of(container_id))
         try:
             cgroup.apply_fresh(writes)
         except CgroupError:
@@ -92,28 +86,21 @@ class CgroupTree:
             raise
         return cgroup
 
-    def _add(self, cgroup: Cgroup, parent: Cgroup | None) -> None:
-        if parent is not None:
-            _hand_down(parent.directory, self.controllers)
-        try:
-            os.mkdir(cgroup.directory, 0o755)  # noqa: PTH102 - once for every task
-        except FileExistsError:
-            raise CgroupError(f"{cgroup.directory} exists already: destroy it first") from None
-        except OSError as error:
-            raise failed(cgroup.directory, "", error) from None
-
-    def _add_to_team(self, cgroup: Cgroup, team: Cgroup) -> None:
-        if (left := self.of(cgroup.name)).exists():
+    def _add_to_team(self, container_id: str, team: Cgroup) -> Cgroup:
+        name = _directory_of(container_id)
+        if (left := self.of(container_id)).exists():
             raise CgroupError(f"{left.directory} exists already: destroy it first")
         with self._lock:
             with explained(team.directory):
                 Path(team.directory).mkdir(0o755, exist_ok=True)
             try:
-                self._add(cgroup, team)
+                _hand_down(team.directory, self.controllers)
+                cgroup = _make(Cgroup(container_id, f"{team.directory}/{name}"))
             except CgroupError:
                 _remove_if_childless(team)
                 raise
-            self._teams[_directory_of(cgroup.name)] = team.name
+            self._teams[name] = team.name
+        return cgroup
 
     def destroy(self, cgroup: Cgroup, timeout_s: float = WAIT_S) -> None:
         """As `Cgroup.destroy`, and remove its team's cgroup with the last container."""
@@ -140,9 +127,9 @@ class CgroupTree:
         Cgroup("", self.directory).destroy()
 
 
-def make_tree(root: str = "", name: str = TREE, wanted: Iterable[str] = ("cpuset", "io", "hugetlb")) -> CgroupTree:
+def make_tree(root: str = "", name: str = TREE) -> CgroupTree:
     """Create or reuse the agent's tree in its own subtree, or in `root`. Enables the NEEDED controllers and those of
-    `wanted` that are available.
+    OPTIONAL that are available.
 
     Raises Unusable listing all unmet requirements.
     """
@@ -157,7 +144,7 @@ def make_tree(root: str = "", name: str = TREE, wanted: Iterable[str] = ("cpuset
         raise Unusable([Missing("this kernel has no cgroup.kill", "use Linux 5.14 or newer, or --isolation process")])
     if not is_top(found.own):
         _step_aside(found.own)
-    controllers = (*NEEDED, *(extra for extra in wanted if extra in found.controllers and extra not in NEEDED))
+    controllers = (*NEEDED, *(extra for extra in OPTIONAL if extra in found.controllers))
     _hand_down(found.own, controllers)
     _hand_down(directory, controllers)
     tree = CgroupTree(directory, controllers)
@@ -168,6 +155,16 @@ def make_tree(root: str = "", name: str = TREE, wanted: Iterable[str] = ("cpuset
 def team_key(team_name: str) -> str:
     """A team's name as a part of a directory's name: percent-encoded, and shortened if it is very long."""
     return directory_name("team", TEAM_PREFIX + quote(team_name, safe="")).removeprefix(TEAM_PREFIX)
+
+
+def _make(cgroup: Cgroup) -> Cgroup:
+    try:
+        os.mkdir(cgroup.directory, 0o755)  # noqa: PTH102 - once for every task
+    except FileExistsError:
+        raise CgroupError(f"{cgroup.directory} exists already: destroy it first") from None
+    except OSError as error:
+        raise failed(cgroup.directory, "", error) from None
+    return cgroup
 
 
 def _children(directory: str) -> list[str]:

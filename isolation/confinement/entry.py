@@ -6,9 +6,9 @@ matters. Import this module before the fork: loading ctypes takes longer than al
 
 Fields, all optional, built by plan.fields_of:
 
-    namespaces       namespaces to create: user, mount, pid, ipc, uts, net, cgroup
+    namespaces       namespaces to create: user, mount, pid, ipc, uts, net
     joined           kind -> path of an existing namespace to join
-    uid_map, gid_map [[inside, outside, count]...] for a new user namespace
+    uid_map, gid_map [[inside, outside, 1]] for a new user namespace; outside are our own ids
     hostname         for a new uts namespace
     loopback         true: bring up lo in a new network namespace
     root             host directory that becomes /; by default the host's root is kept
@@ -17,8 +17,6 @@ Fields, all optional, built by plan.fields_of:
     read_only        true: / is read-only
     proc, sys, dev   true: fresh /proc, /sys (read-only), minimal /dev
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
-    shm_bytes        size of /dev/shm
-    tmp_bytes        size of a private /tmp; 0: none
     volumes          [{source, within, target, read_only}...], mounted in this order
     masked           paths to hide; missing ones are skipped
     read_only_paths  paths to make read-only
@@ -56,7 +54,7 @@ from .syscalls import processor_error
 KNOWN = frozenset(
     (
         *("namespaces", "joined", "uid_map", "gid_map", "hostname", "loopback"),
-        *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "shm_bytes", "tmp_bytes", "volumes"),
+        *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
         *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
@@ -78,8 +76,6 @@ def enter(fields: dict[str, Any]) -> None:
     if fields.get("terminal"):
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)
     kinds, has_image = fields.get("namespaces", ()), bool(fields.get("root") or fields.get("overlay"))
-    from_outside = "mount" in kinds and "user" in kinds and os.geteuid() == 0
-    taken = mounts.Taken(fields) if from_outside else None
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
     namespaces.separate(kinds, fields.get("joined", {}), maps)
     family = namespaces.Family(fields.get("stop_signal", 0)) if "pid" in kinds else None
@@ -90,7 +86,7 @@ def enter(fields: dict[str, Any]) -> None:
     if fields.get("loopback"):
         namespaces.loopback_up()
     if "mount" in kinds:
-        mounts.furnish(fields, taken or mounts.Taken(fields))
+        mounts.furnish(fields)
     if "hidden" in fields:
         hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
     if "own_temporary" in fields:

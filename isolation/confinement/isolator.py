@@ -53,7 +53,6 @@ from .name_files import name_volumes
 from .plan import (
     MAX_OPTION_BYTES,
     Confinement,
-    IdMap,
     Overlay,
     User,
     Volume,
@@ -264,13 +263,8 @@ class RootIsolator(BaseIsolator):
         if joined.resolver and not any(volume.target == RESOLVER for volume in volumes):
             volumes += (Volume(source=joined.resolver, target=RESOLVER, read_only=True),)
         is_root = (user is None or user.user_id == 0) and not self._rootless
-        maps = ((IdMap(0, os.geteuid()),), (IdMap(0, os.getegid()),)) if self._rootless else ((), ())
         allowed = capabilities.remaining(spec.dropped_capabilities)
         return Confinement(
-            pid=True,
-            ipc=True,
-            mount=True,
-            uts=True,
             hostname=spec.hostname,
             network=NETWORKS[spec.network],  # type: ignore[arg-type]
             network_path=joined.namespace,
@@ -279,8 +273,7 @@ class RootIsolator(BaseIsolator):
             user=user,
             effective=allowed if is_root or self._rootless else (),
             bounding=allowed,
-            user_ids=maps[0],
-            group_ids=maps[1],
+            root_ids=(os.geteuid(), os.getegid()) if self._rootless else None,
         )
 
     def _network(self, container_id: ContainerId) -> Joined:

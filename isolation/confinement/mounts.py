@@ -1,4 +1,4 @@
-"""Mounts a container's root, volumes, /proc, /sys, /dev and /tmp.
+"""Mounts a container's root, volumes, /proc, /sys and /dev.
 
 Container paths are resolved by openat2 within the container's root, and every mount targets a descriptor, so a symlink
 in an image or volume cannot escape, even if it is created concurrently. Uses the mount API of Linux 5.12 (open_tree,
@@ -33,6 +33,8 @@ _DATA = _NO_SUID_DEV | MOUNT_ATTR_NOEXEC
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _ANYTHING = os.O_PATH | os.O_CLOEXEC
 
+SHM_BYTES = 64 << 20
+"""The size of /dev/shm, as Docker's default."""
 NODES = (("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0))
 """The devices every container has, with their numbers (Documentation/admin-guide/devices.txt)."""
 
@@ -91,31 +93,25 @@ def _step(what: str) -> Iterator[None]:
         raise SpawnError("spawn", f"cannot {what}: {error.strerror}{advice}") from None
 
 
-class Taken:
-    """Detached mounts of host paths: the root and the volumes, in the order of the fields.
-
-    Root creates them before entering a user namespace, where those paths may be inaccessible.
-    """
-
-    def __init__(self, fields: dict[str, Any]) -> None:
-        self.root: int | None = None
-        if fields.get("overlay"):
-            self.root = _overlay(*fields["overlay"])
-        elif fields.get("root"):
-            self.root = _taken_root(fields["root"])
-        self.volumes = [_taken_volume(volume) for volume in fields.get("volumes", ())]
-
-
-def furnish(fields: dict[str, Any], taken: Taken) -> None:
+def furnish(fields: dict[str, Any]) -> None:
     """Build the container's file system and make it the root. The caller must be in its own mount namespace.
 
     `fields` are described in entry.py.
     """
     namespaces = fields.get("namespaces", ())
+    # The root and the volumes are detached from the host's paths before any of those is covered.
+    root = (
+        _overlay(*fields["overlay"])
+        if fields.get("overlay")
+        else _taken_root(fields["root"])
+        if fields.get("root")
+        else None
+    )
+    volumes = [_taken_volume(volume) for volume in fields.get("volumes", ())]
     mask = os.umask(0)
     with _step("detach the mounts of the container from the host's"):
-        linux_calls.set_propagation(linux_calls.MS_SLAVE if taken.root is None else linux_calls.MS_PRIVATE)
-    inside = _root(taken, read_only=bool(fields.get("read_only")))
+        linux_calls.set_propagation(linux_calls.MS_SLAVE if root is None else linux_calls.MS_PRIVATE)
+    inside = _root(root, read_only=bool(fields.get("read_only")))
     for path in fields.get("directories", ()):
         with _step(f"make the directory {path} in the container"):
             os.close(make_inside(inside.root, path))
@@ -127,33 +123,29 @@ def furnish(fields: dict[str, Any], taken: Taken) -> None:
         _sys(inside, namespaces, fields.get("joined", {}))
     if fields.get("dev"):
         _dev(inside, fields, in_user_namespace="user" in namespaces)
-    if fields.get("tmp_bytes"):
-        with _step("mount a private /tmp"):
-            options = {"size": str(fields["tmp_bytes"]), "mode": "1777"}
-            inside.attach(linux_calls.new_mount("tmpfs", options, _NO_SUID_DEV), "/tmp")
-    for volume, (mount, source) in zip(fields.get("volumes", ()), taken.volumes, strict=True):
+    for volume, (mount, source) in zip(fields.get("volumes", ()), volumes, strict=True):
         with _step(f"mount the volume {volume['source']!r} on {volume['target']}"):
             inside.attach(mount, volume["target"], source)
     _hide(inside, fields.get("masked", ()), fields.get("read_only_paths", ()))
-    if taken.root is not None:
+    if root is not None:
         with _step(f"make {fields['root']} the container's root"):
             if fields.get("read_only"):
-                linux_calls.change_mount(taken.root, MOUNT_ATTR_RDONLY, recursive=False)
-            linux_calls.pivot_root(taken.root)
+                linux_calls.change_mount(root, MOUNT_ATTR_RDONLY, recursive=False)
+            linux_calls.pivot_root(root)
     os.umask(mask)
 
 
-def _root(taken: Taken, *, read_only: bool) -> Inside:
+def _root(root: int | None, *, read_only: bool) -> Inside:
     with _step("open the container's root"):
         top = os.open("/", _DIRECTORY)
-        if taken.root is None:
+        if root is None:
             if read_only:
                 linux_calls.change_mount(top, MOUNT_ATTR_RDONLY, recursive=True)
             return Inside(top, may_create=False)
         # Mount over the host's root, which every user can reach. Existing references still see the old root.
-        linux_calls.attach_mount(taken.root, top)
+        linux_calls.attach_mount(root, top)
         os.close(top)
-        return Inside(taken.root, may_create=True)
+        return Inside(root, may_create=True)
 
 
 # -- from the host ---------------------------------------------------------------
@@ -211,7 +203,7 @@ def _source(volume: dict[str, Any]) -> int:
 
 def _sys(inside: Inside, namespaces: Sequence[str], joined: dict[str, str]) -> None:
     """Mount a fresh /sys. In a user namespace that does not own its network the kernel forbids this, so bind the
-    host's, recursively read-only. With a cgroup namespace, also mount the container's own cgroup."""
+    host's, recursively read-only."""
     with _step("mount /sys"):
         if "user" in namespaces and ("net" not in namespaces or "net" in joined):
             source = os.open("/sys", _DIRECTORY)
@@ -221,9 +213,6 @@ def _sys(inside: Inside, namespaces: Sequence[str], joined: dict[str, str]) -> N
         else:
             mount = linux_calls.new_mount("sysfs", {}, _DATA | MOUNT_ATTR_RDONLY)
         inside.attach(mount, "/sys")
-    if "cgroup" in namespaces:
-        with _step("mount /sys/fs/cgroup"):
-            inside.attach(linux_calls.new_mount("cgroup2", {}, _DATA | MOUNT_ATTR_RDONLY), "/sys/fs/cgroup")
 
 
 def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> None:
@@ -243,10 +232,9 @@ def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> 
             dev.attach(mount, path.removeprefix("/dev/"), node)
     with _step("mount /dev/pts, /dev/shm and /dev/mqueue"):
         dev.attach(_terminals(fields), "pts")
-        options = {"size": str(fields["shm_bytes"]), "mode": "1777"}
+        options = {"size": str(SHM_BYTES), "mode": "1777"}
         dev.attach(linux_calls.new_mount("tmpfs", options, _DATA), "shm")
-        if "ipc" in fields.get("namespaces", ()) or not in_user_namespace:
-            dev.attach(linux_calls.new_mount("mqueue", {}, _DATA), "mqueue")
+        dev.attach(linux_calls.new_mount("mqueue", {}, _DATA), "mqueue")
 
 
 def _terminals(fields: dict[str, Any]) -> int:

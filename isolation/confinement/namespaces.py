@@ -78,11 +78,7 @@ def _advice(error: OSError) -> str:
 
 
 def _enter_user_namespace(maps: dict[str, list[list[int]]]) -> None:
-    """Create a user namespace. For root, a child that stays outside and keeps its privileges writes the id maps. An
-    ordinary user may map only its own ids, and writes the maps directly."""
-    privileged = os.geteuid() == 0
-    told, tell = os.pipe2(os.O_CLOEXEC)
-    helper = _write_maps_from_outside(told, tell, maps) if privileged else 0
+    """Create a user namespace, in which this process can map only its own ids."""
     try:
         linux_calls.unshare(linux_calls.CLONE_NEWUSER)
     except OSError as error:
@@ -91,55 +87,11 @@ def _enter_user_namespace(maps: dict[str, list[list[int]]]) -> None:
             text += "; see user.max_user_namespaces and kernel.unprivileged_userns_clone of this host's sysctl"
         raise SpawnError("spawn", text) from None
     try:
-        if privileged:
-            os.write(tell, b"x")
-            if os.waitpid(helper, 0)[1] != 0:
-                raise OSError(1, "the host refused the maps")
-        else:
-            _write_maps("self", maps, setgroups="deny")
+        _write("/proc/self/setgroups", "deny")
+        for name in ("uid", "gid"):
+            _write(f"/proc/self/{name}_map", "".join(f"{a} {b} {c}\n" for a, b, c in maps[name]))
     except OSError as error:
-        text = f"cannot map the ids of the user namespace {maps}: {error.strerror}"
-        raise SpawnError("spawn", text) from None
-    finally:
-        os.close(told)
-        os.close(tell)
-    if all(any(start == 0 for start, _, _ in maps[name]) for name in ("uid", "gid")):
-        _become_root_inside(privileged)
-
-
-def _become_root_inside(privileged: bool) -> None:
-    """Become the namespace's root, so that new files have a mapped owner. The host's root may be unmapped."""
-    try:
-        if privileged:
-            os.setgroups([])
-        os.setresgid(0, 0, 0)
-        os.setresuid(0, 0, 0)
-    except OSError as error:
-        raise SpawnError("spawn", f"cannot become root of the user namespace: {error.strerror}") from None
-
-
-def _write_maps_from_outside(told: int, tell: int, maps: dict[str, list[list[int]]]) -> int:
-    inside = os.getpid()
-    helper = os.fork()
-    if helper:
-        return helper
-    status = 1
-    try:
-        os.close(tell)
-        if os.read(told, 1):
-            _write_maps(str(inside), maps, setgroups="")
-            status = 0
-    except OSError:
-        status = 1
-    finally:
-        os._exit(status)
-
-
-def _write_maps(process: str, maps: dict[str, list[list[int]]], setgroups: str) -> None:
-    if setgroups:
-        _write(f"/proc/{process}/setgroups", setgroups)
-    for name in ("uid", "gid"):
-        _write(f"/proc/{process}/{name}_map", "".join(f"{a} {b} {c}\n" for a, b, c in maps[name]))
+        raise SpawnError("spawn", f"cannot map the ids of the user namespace {maps}: {error.strerror}") from None
 
 
 def _write(path: str, text: str) -> None:

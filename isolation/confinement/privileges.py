@@ -44,8 +44,6 @@ def reduce(fields: dict[str, Any]) -> None:
     _leave_session_keyring()
     bounding, effective = fields.get("bounding"), fields.get("effective")
     no_new_privs, program = bool(fields.get("no_new_privs")), fields.get("seccomp") or b""
-    if program and not no_new_privs:
-        _filter(program)  # needs a capability that is about to be dropped
     if bounding is not None and bounding != effective:
         with _step("make root no exception from capabilities"):
             linux_calls.prctl(linux_calls.PR_SET_SECUREBITS, linux_calls.SECBIT_NOROOT_LOCKED)

@@ -130,7 +130,7 @@ def default_program(capabilities: Collection[str], machine: str) -> bytes:
     """
     if machine not in AUDIT_ARCH:
         known = " and ".join(sorted(AUDIT_ARCH))
-        raise InvalidInput(f"seccomp: there is no default profile for {machine!r}, only for {known}: use 'none'")
+        raise InvalidInput(f"seccomp: there is no default profile for {machine!r}, only for {known}")
     program: _Block = [
         (_LOAD, 0, 0, _ARCH),
         (_IF_EQUAL, 1, 0, AUDIT_ARCH[machine]),

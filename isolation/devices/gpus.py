@@ -15,12 +15,11 @@ import re
 import stat
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
 from ...protocol.errors import InvalidInput
-from ..confinement.plan import Device
 from .filter import DeviceRule
 
 MAX_GPUS: Final = 64
@@ -43,6 +42,16 @@ class Node(msgspec.Struct, frozen=True, order=True):
     path: str
     major: int
     minor: int
+
+
+class Device(msgspec.Struct, frozen=True, kw_only=True):
+    """A device node in the container's /dev. The cgroup's device filter must also allow it."""
+
+    path: str
+    kind: Literal["c", "b"] = "c"
+    major: int
+    minor: int
+    mode: int = 0o666
 
 
 class Gpu(msgspec.Struct, frozen=True):

@@ -42,18 +42,15 @@ class DiskUsage(msgspec.Struct, frozen=True):
     biggest_bytes: int = 0
 
 
-class _Directory:
+class _Directory(msgspec.Struct, eq=False):
     """A directory being scanned."""
 
-    __slots__ = ("descriptor", "entries", "file_bytes", "name")
-
-    def __init__(self, name: str, descriptor: int, entries: Iterator[os.DirEntry[str]]) -> None:
-        self.name = name
-        self.descriptor = descriptor
-        #: The entries not scanned yet.
-        self.entries = entries
-        #: Usage of its direct files, excluding subdirectories.
-        self.file_bytes = 0
+    name: str
+    descriptor: int
+    entries: Iterator[os.DirEntry[str]]
+    """The entries not scanned yet."""
+    file_bytes: int = 0
+    """Usage of its direct files, excluding subdirectories."""
 
 
 class DiskWalk:

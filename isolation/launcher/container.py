@@ -23,32 +23,6 @@ from .wire import LOG_NAME
 class Container:
     """One container. `main_gone`: the main process has exited. `ended`: all its processes have exited."""
 
-    __slots__ = (
-        "adopted",
-        "cgroup",
-        "code",
-        "cwd",
-        "deadline",
-        "emptying",
-        "ended",
-        "failure",
-        "fed",
-        "id",
-        "input",
-        "killed",
-        "main_gone",
-        "main_noted",
-        "pid",
-        "pidfd",
-        "relays",
-        "report",
-        "spared",
-        "started_s",
-        "strays",
-        "text",
-        "times",
-    )
-
     def __init__(self, container_id: str, cwd: str, cgroup: str = "") -> None:
         self.id = container_id
         self.cwd = cwd

@@ -47,23 +47,6 @@ class Program:
     see output_files.py.
     """
 
-    __slots__ = (
-        "argv",
-        "cgroup",
-        "chdir",
-        "confine",
-        "cwd",
-        "env",
-        "err",
-        "input",
-        "is_of_a_team",
-        "limits",
-        "out",
-        "output_files",
-        "stdin",
-        "user",
-    )
-
     def __init__(self, fields: dict[str, Any]) -> None:
         """Raises ValueError naming the field that cannot be used."""
         argv, env = fields.get("argv"), fields.get("env")

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from ...protocol.ids import ContainerId, OperationId
@@ -27,25 +28,22 @@ from .isolator import Isolation, Limitation
 from .paths import LONG_NAME, directory_name
 
 
-class Container:
+class Container(msgspec.Struct, eq=False):
     """`exit` is set when it has ended, `pid` while it runs; neither: it is being prepared or launched."""
 
-    __slots__ = ("asked", "exit", "launch", "limitation", "orphan", "pid", "preparing", "recovery")
-
-    def __init__(self, launch: LaunchContainer | None, recovery: int = 0) -> None:
-        self.launch = launch
-        #: The number of RecoverContainers received before the launch. Those cannot make it an orphan.
-        self.recovery = recovery
-        self.pid = 0
-        self.exit: ContainerExited | None = None
-        #: While it is prepared on a thread, and not sent to the launcher yet: the event that cancels the preparation.
-        self.preparing: threading.Event | None = None
-        #: The limit that it was killed for.
-        self.limitation: Limitation | None = None
-        #: A kill was requested explicitly, which takes precedence over an earlier limit violation.
-        self.asked = False
-        #: Killed because the agent did not claim it. Its exit is not reported.
-        self.orphan = False
+    launch: LaunchContainer | None
+    recovery: int = 0
+    """The number of RecoverContainers received before the launch. Those cannot make it an orphan."""
+    pid: int = 0
+    exit: ContainerExited | None = None
+    preparing: threading.Event | None = None
+    """While it is prepared on a thread, and not sent to the launcher yet: the event that cancels the preparation."""
+    limitation: Limitation | None = None
+    """The limit that it was killed for."""
+    asked: bool = False
+    """A kill was requested explicitly, which takes precedence over an earlier limit violation."""
+    orphan: bool = False
+    """Killed because the agent did not claim it. Its exit is not reported."""
 
 
 class ContainerTable:

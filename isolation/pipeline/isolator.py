@@ -102,15 +102,15 @@ class IsolatorContext(Protocol):
         """One structured log line."""
 
 
-class Isolator(Protocol):
-    """The isolator interface; see the module docstring. `BaseIsolator` provides no-op defaults."""
+class BaseIsolator:
+    """The isolator interface; see the module docstring. Each method does nothing unless it is overridden."""
 
-    name: str
-    keeps_limits: bool
+    name = "base"
+    keeps_limits = False
     """Whether it enforces LaunchContainer.limits. If no isolator does, a launch with limits fails."""
-    makes_containers: bool
+    makes_containers = False
     """Whether it implements Command.container. If no isolator does, a launch with a container fails."""
-    makes_networks: bool
+    makes_networks = False
     """Whether it implements the network `bridge`. If no isolator does, a launch with `replaces_host_network` fails."""
 
     def start(self, watch: IsolatorContext) -> None:
@@ -120,15 +120,15 @@ class Isolator(Protocol):
     def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
         """The network from which the launch downloads; None for the host's. Called only if it `makes_networks`. Blocks.
         Raises IsolatorError."""
-        ...
+        return nullcontext()
 
     def slow(self, launch: LaunchContainer) -> bool:
         """Whether preparing this launch may wait for a disk or a network."""
-        ...
+        return False
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         """Make what the container needs. Raises IsolatorError, InvalidInput."""
-        ...
+        return Contribution()
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         """Called when the container's main process `pid` is running."""
@@ -138,11 +138,11 @@ class Isolator(Protocol):
 
     def usage(self, usage: Usage) -> Usage:
         """Return `usage` updated with this isolator's measurements."""
-        ...
+        return usage
 
     def ended(self, container_id: ContainerId) -> Ending:
         """Called when all processes have exited. May be called again, also after an agent restart."""
-        ...
+        return Ending()
 
     def cleanup(self, container_id: ContainerId) -> None:
         """Release the container's resources. Raises IsolatorError if the cleanup must be retried."""
@@ -150,52 +150,10 @@ class Isolator(Protocol):
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         """Restore state for the existing containers `kept`. Returns the other containers with leftover state, which are
         then cleaned up. The list is computed first, so it cannot include later launches."""
-        ...
-
-    def close(self) -> None:
-        """Called at agent shutdown. The containers keep running."""
-
-
-class BaseIsolator:
-    """A base class for isolators, whose methods do nothing."""
-
-    name = "base"
-    keeps_limits = False
-    makes_containers = False
-    makes_networks = False
-
-    def start(self, watch: IsolatorContext) -> None:
-        return
-
-    def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
-        return nullcontext()
-
-    def slow(self, launch: LaunchContainer) -> bool:
-        return False
-
-    def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
-        return Contribution()
-
-    def started(self, container_id: ContainerId, pid: int) -> None:
-        return
-
-    def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
-        return
-
-    def usage(self, usage: Usage) -> Usage:
-        return usage
-
-    def ended(self, container_id: ContainerId) -> Ending:
-        return Ending()
-
-    def cleanup(self, container_id: ContainerId) -> None:
-        return
-
-    def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         return ()
 
     def close(self) -> None:
-        return
+        """Called at agent shutdown. The containers keep running."""
 
 
 def context_of(added: Contribution) -> ExecContext:
@@ -225,7 +183,7 @@ class _ContextKeeper(BaseIsolator):
 class Isolation:
     """Calls a list of isolators in order. With a `work_dir`, stores their contributions (exec_contexts.py)."""
 
-    def __init__(self, isolators: Sequence[Isolator] = (), work_dir: Path | None = None) -> None:
+    def __init__(self, isolators: Sequence[BaseIsolator] = (), work_dir: Path | None = None) -> None:
         self._isolators = (*isolators, _ContextKeeper(work_dir)) if isolators and work_dir else tuple(isolators)
 
     def __bool__(self) -> bool:
@@ -300,7 +258,7 @@ class Isolation:
     def update(self, before: LaunchContainer, now: LaunchContainer) -> None:
         """Update all isolators, rolling back on failure. Raises IsolatorError."""
         self._check_limits(now)
-        done: list[Isolator] = []
+        done: list[BaseIsolator] = []
         for isolator in self._isolators:
             try:
                 isolator.update(now.container_id, now)
@@ -335,7 +293,7 @@ class Isolation:
         return {left for isolator in self._isolators for left in isolator.recover(kept)}
 
     @staticmethod
-    def _undo(container_id: ContainerId, isolators: Sequence[Isolator]) -> tuple[str, ...]:
+    def _undo(container_id: ContainerId, isolators: Sequence[BaseIsolator]) -> tuple[str, ...]:
         """Clean up `isolators` and return one message per failure. A bug in one isolator does not stop the others."""
         stuck = []
         for isolator in reversed(isolators):

@@ -41,7 +41,7 @@ from .cleanup import Cleaner
 from .container_table import Container, ContainerTable
 from .exit_reports import EXIT_REPEAT_US, ExitReporter
 from .fetch import DEFAULT_SOURCES, Sources
-from .isolator import Contribution, Isolation, Isolator, IsolatorError, Limitation
+from .isolator import BaseIsolator, Contribution, Isolation, IsolatorError, Limitation
 from .paths import make_sandboxes
 from .preparation import NotPrepared, Preparation, Sandbox, queue_of
 from .threads import Threads
@@ -75,7 +75,7 @@ class ProcessContainerizer:
         executor_environment: Callable[[ContainerId], dict[str, str]] | None = None,
         launcher_idle_s: float = IDLE_S,
         exit_repeat_us: int = EXIT_REPEAT_US,
-        isolators: Sequence[Isolator] = (),
+        isolators: Sequence[BaseIsolator] = (),
         sources: Sources = DEFAULT_SOURCES,
     ) -> None:
         self._work_dir = work_dir.absolute()

@@ -19,7 +19,7 @@ import pytest
 
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
 from mesos_actor.isolation.cgroups.tree import CgroupTree
-from mesos_actor.isolation.confinement.plan import Confinement, Device, IdMap, User, Volume, fields_of
+from mesos_actor.isolation.confinement.plan import Confinement, User, Volume, fields_of
 
 if TYPE_CHECKING:
     Kit = Any
@@ -80,7 +80,8 @@ class Launcher:
         out.touch()
         out.chmod(0o666)
         self.out = out
-        return {"argv": argv, "env": {"PATH": "/bin"}, "out": str(out), "fields": fields_of(plan), **more}
+        fields = fields_of(plan) | more.pop("fields", {})
+        return {"argv": argv, "env": {"PATH": "/bin"}, "out": str(out), "fields": fields, **more}
 
     def start(self, plan: Confinement, script: str | list[str], **more: Any) -> Launched:
         argv = ["/bin/sh", "-c", script] if isinstance(script, str) else script
@@ -124,16 +125,9 @@ def image(launcher: Launcher) -> Path:
 def whole(image: Path, **changes: Any) -> Confinement:
     """Everything at once."""
     options: dict[str, Any] = {
-        "pid": True,
-        "ipc": True,
-        "mount": True,
-        "uts": True,
-        "cgroup": True,
         "network": "loopback",
         "hostname": "inside",
         "root": str(image),
-        "effective": (),
-        "tmp_bytes": MIB,
     }
     return Confinement(**(options | changes))
 
@@ -147,8 +141,8 @@ def test_container_sees_itself_alone(launcher: Launcher, image: Path, tmp_path: 
     (tmp_path / "given").write_text("from the agent")
     plan = whole(image, sandbox=str(tmp_path), sandbox_target="/mnt/sandbox", read_only_root=True)
     script = """
-    hostname; ps >/tmp/ps; wc -l </tmp/ps; echo $$; pwd; cat given; echo mine >made
-    ls / /dev; stat -c %T,%t /dev/null; cat /proc/self/cgroup; touch /tmp/t /dev/shm/s && echo tmp; touch /x
+    hostname; ps >/dev/shm/ps; wc -l </dev/shm/ps; echo $$; pwd; cat given; echo mine >made
+    ls / /dev; stat -c %T,%t /dev/null; touch /dev/shm/s && echo tmp; touch /x
     cat /sys/class/net/lo/operstate; ls /sys/class/net; kill -USR1 $$
     """
 
@@ -158,7 +152,7 @@ def test_container_sees_itself_alone(launcher: Launcher, image: Path, tmp_path: 
     assert code == -signal.SIGUSR1
     assert text.startswith("inside\n4\n2\n"), text  # a headline, the first process, the shell and ps
     assert "touch: /x: Read-only file system" in text, text
-    assert {"tmp", "null", "ptmx", "from", "lo", "/mnt/sandbox", "0::/"} <= set(lines), text
+    assert {"tmp", "null", "ptmx", "from", "lo", "/mnt/sandbox"} <= set(lines), text
     assert not {"sda", "kmsg", "outside-marker", "eth0"} & set(lines), text
     assert (tmp_path / "made").read_text() == "mine\n"
     assert mounts_of("self") == before
@@ -215,9 +209,9 @@ def test_failures_are_told(launcher: Launcher, image: Path, tmp_path: Path) -> N
     assert text == f"cannot open the volume 'out' in {str(tmp_path)!r}: it leads out of {str(tmp_path)!r}"
     text = launcher.refusal(whole(image, cwd="/not/there"))
     assert text == "cannot enter the working directory '/not/there' in the container: No such file or directory"
-    text = launcher.refusal(Confinement(mount=True, volumes=(Volume(source="/etc", target="/not/here"),)))
+    text = launcher.refusal(Confinement(volumes=(Volume(source="/etc", target="/not/here"),)))
     assert text.startswith("/not/here does not exist on this host; make it")
-    text = launcher.refusal(Confinement(uts=True), user=NOBODY)
+    text = launcher.refusal(Confinement(), user=NOBODY)
     assert text.endswith("Operation not permitted; an agent that is not root needs a user namespace for that")
     answer = launcher.ask(launcher.order(Confinement(), ["/bin/true"]) | {"fields": {"teleport": True}})
     assert "cannot do teleport" in answer["error"]
@@ -259,7 +253,7 @@ def test_hostile_program_stays_inside(launcher: Launcher, image: Path, tmp_path:
         library = str(Path(argv[0]).parents[1])
         volumes = (*SYSTEM, Volume(source=library, target=library, read_only=True))
     held = ("MKNOD", "SYS_CHROOT", "KILL", "DAC_OVERRIDE")
-    plan = whole(image, volumes=volumes, read_only_root=True, effective=held)
+    plan = whole(image, volumes=volumes, read_only_root=True, effective=held, bounding=held)
 
     try:
         code, text = launcher.run(plan, argv)
@@ -301,18 +295,6 @@ def test_hostile_program_stays_inside(launcher: Launcher, image: Path, tmp_path:
     }
 
 
-def test_process_outside_is_out_of_reach_even_where_it_is_seen(launcher: Launcher, kit: Kit) -> None:
-    """No pid namespace, the same user: fewer capabilities are what is between them."""
-    outside = launcher.start(Confinement(), "exec sleep 1000")
-    script = f"cd /proc/{outside.pid} && for f in environ maps mem root/etc/passwd; do head -c 1 $f && echo GOT; done"
-    confined = Confinement(mount=True, effective=())
-
-    assert "GOT" not in launcher.run(confined, script)[1]
-    assert "GOT" in launcher.run(Confinement(), script)[1]
-    os.kill(outside.pid, 9)
-    assert outside.ended()[0] == -9
-
-
 def test_network_of_its_own_does_not_reach_the_hosts_loopback(launcher: Launcher, image: Path) -> None:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -337,33 +319,13 @@ def test_privileges_are_as_declared(launcher: Launcher, image: Path) -> None:
         user=User(7, 8, (9,)),
         effective=("NET_BIND_SERVICE",),
         bounding=("NET_BIND_SERVICE", "CHOWN"),
-        rlimits={"nofile": (99, 100)},
     )
 
-    assert launcher.run(plan, script) == (
+    assert launcher.run(plan, script, fields={"rlimits": {"nofile": [99, 100]}}) == (
         0,
         "uid=7 gid=8 groups=9\n99\nCapEff:\t0000000000000400\nCapBnd:\t0000000000000401\nCapAmb:\t0000000000000400\n"
         "NoNewPrivs:\t1\nSeccomp:\t2\n",
     )
-
-
-def test_roots_user_namespace_maps_to_nobody_outside(launcher: Launcher, image: Path, tmp_path: Path) -> None:
-    """The image and the sandbox lie where the mapped user has no way to."""
-    for path in (image, *image.rglob("*"), tmp_path):
-        os.chown(path, 200_000, 200_000, follow_symlinks=False)
-    launcher.directory.chmod(0o711)
-    ids = (IdMap(0, 200_000, 1_000),)
-    plan = whole(image, user_ids=ids, group_ids=ids, sandbox=str(tmp_path), sandbox_target="/box", user=User(5, 6))
-
-    code, text = launcher.run(
-        plan, "id; echo x >/dev/null && ls -ln /dev/zero; cat /proc/self/uid_map; mkdir /tmp/x && echo tmp"
-    )
-
-    launcher.directory.chmod(0o755)
-    assert code == 0, text
-    assert text.startswith("uid=5 gid=6\n"), text
-    assert "tmp" in text
-    assert "200000" in text
 
 
 def test_ordinary_user_confines_and_is_limited(
@@ -373,8 +335,7 @@ def test_ordinary_user_confines_and_is_limited(
     cgroup = tree.create("rootless", writes_of(Limits(mem_request_bytes=32 * MIB, cpus_limit_milli=900, pids_limit=20)))
     for path in (image, *image.rglob("*")):
         os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
-    ids = (IdMap(0, NOBODY),)
-    plan = whole(image, user_ids=ids, group_ids=ids, network="none")
+    plan = whole(image, root_ids=(NOBODY, NOBODY), network="none")
     entered = {"user": NOBODY, "cgroup": cgroup.procs_path}
 
     code, text = launcher.run(
@@ -384,14 +345,12 @@ def test_ordinary_user_confines_and_is_limited(
     assert "can't fork" in text, text
     code, text = launcher.run(plan, "head -c 209715200 /dev/zero | tail", **entered)
     assert code == -9, text
-    usage = cgroup.usage()
-    assert usage is not None
-    assert usage.oom_group_kills == 1
+    assert "oom_group_kill 1" in cgroup.node.read("memory.events")
 
 
 def test_device_of_the_plan_is_there(launcher: Launcher, image: Path) -> None:
-    plan = whole(
-        image, devices=(Device(path="/dev/gpu/card0", major=1, minor=5, mode=0o600),), effective=("DAC_OVERRIDE",)
+    script = "stat -c %t:%T:%a /dev/gpu/card0; head -c 2 /dev/gpu/card0 | wc -c"
+    assert (
+        launcher.run(whole(image), script, fields={"devices": [["/dev/gpu/card0", "c", 1, 5, 0o600]]})[1]
+        == "1:5:600\n2\n"
     )
-
-    assert launcher.run(plan, "stat -c %t:%T:%a /dev/gpu/card0; head -c 2 /dev/gpu/card0 | wc -c")[1] == "1:5:600\n2\n"

@@ -10,7 +10,7 @@ import pytest
 
 from mesos_actor.isolation.cgroups.cgroup import CgroupError
 from mesos_actor.isolation.cgroups.tree import CgroupTree
-from mesos_actor.isolation.devices.filter import ANY, DEFAULT_RULES, DeviceRule, attach
+from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule, attach
 
 if TYPE_CHECKING:
     Run = Any
@@ -42,15 +42,6 @@ def test_only_allowed_devices_can_be_used(tree: CgroupTree, run: Run) -> None:
     assert tried(run, cgroup) == ["zero", "mem", "null"]
     attach(cgroup.directory, (DeviceRule("c", 1, 3, "rw"),))  # no mknod, no zero
     assert tried(run, cgroup) == []
-
-
-def test_member_of_a_pod_has_no_more_than_the_pod(tree: CgroupTree, run: Run) -> None:
-    pod = tree.create("pod")
-    member = tree.create("member", (), pod)
-    attach(pod.directory, DEFAULT_RULES)
-    attach(member.directory, (DeviceRule("c", ANY, ANY, "rwm"),))
-
-    assert tried(run, member) == ["zero", "null"]
 
 
 def test_what_cannot_be_attached_says_why(tree: CgroupTree) -> None:

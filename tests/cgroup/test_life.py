@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
-from mesos_actor.isolation.cgroups.events import CgroupEvents, Emptied, Frozen
 from mesos_actor.isolation.cgroups.files import CgroupNode
 from mesos_actor.isolation.cgroups.host import SELF, find
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
 from mesos_actor.isolation.cgroups.tree import CgroupTree, Unusable, make_tree
+from mesos_actor.isolation.cgroups.usage import counter, read_file
 from mesos_actor.protocol.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -49,11 +49,8 @@ def sleeping(cgroup: Cgroup) -> int:
     return count
 
 
-def test_family_that_forked_away_is_killed_to_the_last(
-    tree: CgroupTree, run: Run, events: CgroupEvents, kit: Kit
-) -> None:
+def test_family_that_forked_away_is_killed_to_the_last(tree: CgroupTree, run: Run, kit: Kit) -> None:
     cgroup = tree.create("family")
-    events.watch(cgroup)
     main = run(cgroup, FAMILY)
     assert main.wait(kit.patience_s) == 0
     kit.until(lambda: sleeping(cgroup) == 3 and len(cgroup.pids()) == 4, "four left behind")
@@ -61,27 +58,8 @@ def test_family_that_forked_away_is_killed_to_the_last(
 
     assert cgroup.kill(kit.patience_s)
 
-    assert kit.wait_for(events, Emptied, "family") == Emptied("family")
     assert (cgroup.is_populated(), cgroup.pids()) == (False, ())
     assert [pid for pid in pids if Path(f"/proc/{pid}/exe").exists()] == []
-
-
-def test_frozen_hog_stands_and_goes_on(tree: CgroupTree, run: Run, events: CgroupEvents, kit: Kit) -> None:
-    cgroup = tree.create("frozen")
-    events.watch(cgroup)
-    run(cgroup, HOG)
-    kit.until(lambda: kit.usage(cgroup).cpu_us > 100_000, "it runs")
-
-    cgroup.node.core.freeze = True
-    assert kit.wait_for(events, Frozen, "frozen") == Frozen("frozen", True)
-    # The last time slice is accounted after the notification.
-    kit.until(lambda: kit.cpu_share(1, cgroup) == [0.0], "a second without processor time")
-    frozen_us = kit.usage(cgroup).cpu_us
-    cgroup.node.core.freeze = False
-    assert kit.wait_for(events, Frozen, "frozen") == Frozen("frozen", False)
-    kit.until(lambda: kit.usage(cgroup).cpu_us > frozen_us + 100_000, "it runs again")
-    cgroup.node.core.freeze = True
-    assert cgroup.kill(kit.patience_s)  # a frozen one dies too
 
 
 def test_wait_that_ends_without_what_it_waited_for_says_so(tree: CgroupTree, run: Run, kit: Kit) -> None:
@@ -102,8 +80,6 @@ def test_ending_what_is_gone_is_no_error(tree: CgroupTree) -> None:
     cgroup.signal_kill()
     assert cgroup.kill()
     assert (cgroup.usage(), cgroup.pids(), cgroup.is_populated(), cgroup.exists()) == (None, (), False, False)
-    with pytest.raises(CgroupError, match="No such file"):
-        cgroup.enter(os.getpid())
 
 
 def test_existing_one_is_not_taken_over(tree: CgroupTree) -> None:
@@ -149,29 +125,6 @@ def test_cgroup_held_busy_by_newcomers_is_removed_in_the_end(tree: CgroupTree, r
     assert not cgroup.exists()
 
 
-def test_pod_holds_members_and_no_process(tree: CgroupTree, run: Run, kit: Kit) -> None:
-    pod = tree.create("pod", writes_of(Limits(mem_request_bytes=128 * MIB)))
-    member = tree.create("member", writes_of(Limits(mem_request_bytes=64 * MIB)), pod)
-    process = run(member, SLEEP)
-    kit.until(lambda: process.pid in member.pids(), "it is in")
-
-    with pytest.raises(CgroupError, match="busy"):
-        pod.enter(process.pid)
-    assert pod.is_populated()
-    pod.destroy(kit.patience_s)
-    assert process.wait(kit.patience_s) == -9
-    assert not member.exists()
-
-
-def test_container_with_a_process_cannot_become_a_pod(tree: CgroupTree, run: Run, kit: Kit) -> None:
-    cgroup = tree.create("single")
-    process = run(cgroup, SLEEP)
-    kit.until(lambda: process.pid in cgroup.pids(), "it is in")
-
-    with pytest.raises(CgroupError, match="because processes are directly in"):
-        tree.create("member", (), cgroup)
-
-
 @pytest.mark.parametrize(
     "name", ["cpu.max", "cgroup.procs", "_x", "__", "memory", "x" * 300, "ä" * 242, "a b", "-", "%s"]
 )
@@ -208,17 +161,15 @@ def test_leftovers_of_a_dead_agent_are_found_and_ended(tree: CgroupTree, run: Ru
 
 @pytest.mark.whole_kernel
 def test_two_hundred_up_and_down_leave_nothing(tree: CgroupTree, kit: Kit) -> None:
-    limits = Limits(
-        cpus_request_milli=100, cpus_limit_milli=200, mem_request_bytes=32 * MIB, pids_limit=10, cpuset_cpus=(0, 1)
-    )
+    limits = Limits(cpus_request_milli=100, cpus_limit_milli=200, mem_request_bytes=32 * MIB, pids_limit=10)
     writes = writes_of(limits)
-    before = CgroupNode(TOP).core.stat["nr_descendants"]
+    before = CgroupNode(TOP).read("cgroup.stat").splitlines()[0]
     start = time.monotonic()
     cgroups = [tree.create(f"many.{number:03}", writes) for number in range(200)]
     made_s = time.monotonic() - start
     sleepers = [subprocess.Popen(["sleep", "1000"]) for _ in range(20)]
     for number, sleeper in enumerate(sleepers):
-        cgroups[number * 10].enter(sleeper.pid)
+        cgroups[number * 10].node.core.procs = sleeper.pid
 
     start = time.monotonic()
     for cgroup in cgroups:
@@ -227,7 +178,7 @@ def test_two_hundred_up_and_down_leave_nothing(tree: CgroupTree, kit: Kit) -> No
 
     print(f"200 cgroups made in {made_s:.2f} s, removed in {gone_s:.2f} s")
     assert tree.names() == ()
-    assert CgroupNode(TOP).core.stat["nr_descendants"] == before
+    assert CgroupNode(TOP).read("cgroup.stat").splitlines()[0] == before
     assert [sleeper.wait(60) for sleeper in sleepers] == [-9] * 20
 
 
@@ -286,7 +237,7 @@ def rootless() -> dict[str, Any]:
         "controllers": tree.controllers,
         "status": status,
         "empty": empty,
-        "oom_group_kills": usage.oom_group_kills,
+        "oom_group_kills": counter(read_file(f"{cgroup.directory}/memory.events"), b"oom_group_kill"),
         "throttled": usage.throttled_us > 0,
         "names": tree.names(),
         "again": make_tree().directory,

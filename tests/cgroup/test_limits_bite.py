@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
-from mesos_actor.isolation.cgroups.events import CgroupEvents, Emptied, ForkRefused, OomGroupKilled, OomKilled
+from mesos_actor.isolation.cgroups.events import CgroupEvents, ForkRefused, OomKilled
 from mesos_actor.isolation.cgroups.limits import DeviceLimit, Limits, Write, writes_of
 from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.protocol.messages.values import HugePages
@@ -30,21 +30,20 @@ GROW = "head -c 400M /dev/zero | tail >/dev/null"
 def test_hog_under_a_fifth_of_a_cpu_gets_a_fifth(tree: CgroupTree, run: Run, kit: Kit) -> None:
     hog = tree.create("hog", writes_of(Limits(cpus_request_milli=200, cpus_limit_milli=200)))
     run(hog, HOG)
-    kit.until(lambda: kit.usage(hog).throttled_periods, "a first throttling")
+    kit.until(lambda: kit.usage(hog).throttled_us, "a first throttling")
 
     # A window in which the host stalls the machine is accounted wrongly, so the measurement is repeated.
     kit.until(lambda: 0.19 <= kit.cpu_share(5, hog)[0] <= 0.21, "a fifth of a processor for 5 s")
     usage = hog.usage()
     assert usage is not None
     assert usage.throttled_us > 0
-    assert usage.periods >= usage.throttled_periods > 0
 
 
 @pytest.mark.whole_kernel
 def test_two_hogs_share_one_processor_as_one_to_three(tree: CgroupTree, run: Run, kit: Kit) -> None:
-    pod = tree.create("pod", writes_of(Limits(cpuset_cpus=(0,))))
-    one = tree.create("one", writes_of(Limits(cpus_request_milli=1_000)), pod)
-    three = tree.create("three", writes_of(Limits(cpus_request_milli=3_000)), pod)
+    one = tree.create("one", writes_of(Limits(cpus_request_milli=1_000)), "lab")
+    three = tree.create("three", writes_of(Limits(cpus_request_milli=3_000)), "lab")
+    tree.of_team("lab").apply((Write("cpuset", "cpuset.cpus", "0"),))
     assert three.node.cpuset.cpus_effective == {0}
     run(one, HOG)
     run(three, HOG)
@@ -58,8 +57,7 @@ def test_two_hogs_share_one_processor_as_one_to_three(tree: CgroupTree, run: Run
     kit.until(is_fair, "one to three for 6 s")  # a stall of the host is charged to the hog that was running
     stall = three.usage()
     assert stall is not None
-    assert stall.cpu_stall is not None
-    assert stall.cpu_stall.some_us > 0
+    assert stall.cpu_stall_us > 0
 
 
 def test_memory_hog_is_killed_as_a_whole_and_told(tree: CgroupTree, run: Run, events: CgroupEvents, kit: Kit) -> None:
@@ -71,18 +69,21 @@ def test_memory_hog_is_killed_as_a_whole_and_told(tree: CgroupTree, run: Run, ev
     process = run(hog, f"sleep 1000 & {GROW}")
 
     told: list[object] = []
-    kit.wait_for(events, Emptied, "hog", told)
+    kit.wait_for(events, OomKilled, "hog", told)
+    assert hog.wait_empty(kit.patience_s)
     usage = hog.usage()
     assert process.wait(kit.patience_s) == -9  # the shell, which had not grown
     assert usage is not None
-    assert usage.memory_peak_bytes is not None
     assert 60 * MIB <= usage.memory_peak_bytes <= 65 * MIB
-    assert (usage.oom_group_kills, usage.memory_bytes is not None) == (1, True)
-    killed = sum(event.processes for event in told if isinstance(event, OomKilled))
-    assert killed == usage.oom_kills >= 4
-    kinds = [type(event) for event in told]
-    assert kinds.index(OomGroupKilled) < kinds.index(Emptied)
-    assert {getattr(event, "container_id", "") for event in told} <= {"hog", "neighbour"}
+    assert "oom_group_kill 1" in hog.node.read("memory.events") and usage.memory_bytes is not None
+
+    def killed() -> int:
+        told.extend(events.read())
+        return sum(event.processes for event in told if isinstance(event, OomKilled))
+
+    assert usage.oom_kills >= 4
+    kit.until(lambda: killed() == usage.oom_kills, "all kills are reported")
+    assert {getattr(event, "container_id", "") for event in told} == {"hog"}
     assert quiet.poll() is None
 
 
@@ -108,13 +109,12 @@ def test_fork_bomb_stays_within_its_pids(tree: CgroupTree, run: Run, events: Cgr
     run(bomb, "bomb() { while :; do bomb & done; }; bomb & exec sleep 1000", stdout=subprocess.DEVNULL)
 
     assert kit.wait_for(events, ForkRefused, "bomb").times >= 1
-    bomb.node.core.freeze = True  # cgroup.procs is no snapshot: it can list a process and its successor
+    bomb.node.write("cgroup.freeze", "1")  # cgroup.procs is no snapshot: it can list a process and its successor
     kit.until(lambda: bomb.node.core.events["frozen"], "it is frozen")
     assert len(bomb.pids()) <= 20
-    bomb.node.core.freeze = False
+    bomb.node.write("cgroup.freeze", "0")
     assert run(neighbour, "/bin/true; exit 5").wait(kit.patience_s) == 5
     assert bomb.kill(kit.patience_s)
-    assert kit.wait_for(events, Emptied, "bomb") == Emptied("bomb")
     assert bomb.pids() == ()
     assert kit.usage(bomb).pids_max_events >= 1
 
@@ -138,35 +138,34 @@ def test_writes_to_a_disk_are_throttled(tree: CgroupTree, run: Run, kit: Kit) ->
     slow_s = took_s(slow)
     assert slow_s > 1
     kit.until(lambda: slow_s - took_s(free) > 1, "a copy without a limit is a second faster")
-    assert slow.node.io.max[name]["wbps"] == MIB
+    assert f"{name} rbps=max wbps={MIB} " in slow.node.read("io.max")
 
 
 @pytest.mark.whole_kernel
 def test_share_of_the_disk_is_written(tree: CgroupTree) -> None:
     cgroup = tree.create("weighty", writes_of(Limits(io_weight=50)))
 
-    assert cgroup.node.io.weight == "default 50"
+    assert cgroup.node.read("io.weight") == "default 50"
     cgroup.apply(writes_of(Limits(io_weight=100)))
-    assert cgroup.node.io.weight == "default 100"
+    assert cgroup.node.read("io.weight") == "default 100"
 
 
 @pytest.mark.whole_kernel
 def test_processors_are_pinned(tree: CgroupTree, run: Run, kit: Kit) -> None:
-    pinned = tree.create("pinned", writes_of(Limits(cpuset_cpus=(1,), cpuset_mems=(0,))))
+    pinned = tree.create("pinned", (Write("cpuset", "cpuset.cpus", "1"),))
     process = run(pinned, "exec sleep 1000")
     kit.until(lambda: process.pid in pinned.pids(), "it is in")
 
     assert os.sched_getaffinity(process.pid) == {1}
-    pinned.apply(writes_of(Limits(cpuset_cpus=())))
+    pinned.apply((Write("cpuset", "cpuset.cpus", "\n"),))
     assert os.sched_getaffinity(process.pid) == {0, 1}
 
 
 @pytest.mark.whole_kernel
 def test_huge_pages_are_limited(tree: CgroupTree) -> None:
     limits = Limits(huge_pages=(HugePages(page_bytes=2 * MIB, limit_bytes=4 * MIB),))
-    files = tree.create("huge", writes_of(limits)).node.huge_pages("2MB")
-
-    assert (files.max, files.reserved_max, files.current) == (4 * MIB, 4 * MIB, 0)
+    node = tree.create("huge", writes_of(limits)).node
+    assert [int(node.read(f"hugetlb.2MB.{name}")) for name in ("max", "rsvd.max", "current")] == [4 * MIB, 4 * MIB, 0]
 
 
 def test_refused_limit_leaves_all_as_they_were(tree: CgroupTree) -> None:

@@ -16,17 +16,13 @@ from hypothesis import strategies as st
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
 from mesos_actor.isolation.cgroups.events import (
     CgroupEvents,
-    Counts,
-    Emptied,
     ForkRefused,
-    Frozen,
-    OomGroupKilled,
     OomKilled,
 )
-from mesos_actor.isolation.cgroups.files import CgroupNode, Stall
+from mesos_actor.isolation.cgroups.files import CgroupNode
 from mesos_actor.isolation.cgroups.limits import Write
 from mesos_actor.isolation.cgroups.tree import CgroupTree
-from mesos_actor.isolation.cgroups.usage import CgroupTotals, DeviceUsage
+from mesos_actor.isolation.cgroups.usage import CgroupTotals
 from mesos_actor.protocol.errors import InvalidInput
 
 CPU_STAT = "usage_usec 5000\nuser_usec 3000\nsystem_usec 2000\nnr_periods 7\nnr_throttled 3\nthrottled_usec 900\n"
@@ -40,6 +36,7 @@ FILES = {
     "cpu.weight": "100\n",
     "cpu.pressure": PRESSURE,
     "cpuset.cpus": "0-2,5\n",
+    "cpuset.cpus.effective": "0-2,5\n",
     "memory.current": "4096\n",
     "memory.max": "max\n",
     "memory.low": "0\n",
@@ -79,33 +76,22 @@ def test_each_format_is_read(cgroup: Cgroup) -> None:
     node = cgroup.node
 
     assert node.core.procs == [10, 11]
-    assert node.core.freeze is False
     assert node.cpu.max == (None, 100_000)
     assert node.cpu.weight == 100
-    assert node.cpu.pressure == Stall(4_000, 1_000, 125, 12)
-    assert node.cpuset.cpus == {0, 1, 2, 5}
-    assert (node.memory.current, node.memory.max) == (4_096, None)
-    assert node.memory.events["max"] == 2
-    assert node.io.max == {"8:0": {"rbps": None, "wbps": 1_048_576, "riops": None, "wiops": None}}
-    assert node.huge_pages("2MB").max is None
+    assert (node.cpuset.cpus_effective, node.memory.max) == ({0, 1, 2, 5}, None)
+    assert node.core.events["populated"] == 1
 
 
 def test_each_format_is_written(cgroup: Cgroup) -> None:
     node = cgroup.node
-    node.cpu.max = (50_000, 100_000)
-    node.memory.max = 1 << 30
-    node.core.freeze = True
     node.core.procs = 4_711
-    node.cpuset.cpus = {1, 2, 3, 7}
 
-    assert (node.cpu.max, node.memory.max, node.core.freeze) == ((50_000, 100_000), 1 << 30, True)
     assert node.read("cgroup.procs").startswith("4711")
-    assert node.read("cpuset.cpus").startswith("1-3,7")
 
 
 def test_read_only_files_are_not_written(cgroup: Cgroup) -> None:
     with pytest.raises(RuntimeError, match="readonly"):
-        cgroup.node.pids.current = 3
+        cgroup.node.core.events = {}
 
 
 @pytest.mark.parametrize("content", ["", "\n", "populated\n", "x y z\n"])
@@ -125,12 +111,9 @@ def test_usage_is_what_the_files_say(cgroup: Cgroup) -> None:
     usage = cgroup.usage()
 
     assert usage is not None
-    assert (usage.cpu_us, usage.cpu_user_us, usage.cpu_system_us) == (5_000, 3_000, 2_000)
-    assert (usage.periods, usage.throttled_periods, usage.throttled_us) == (7, 3, 900)
-    assert (usage.memory_bytes, usage.memory_peak_bytes) == (4_096, None)
-    assert (usage.memory_high_events, usage.memory_max_events) == (1, 2)
-    assert usage.devices == (DeviceUsage("8:0", 1, 2, 3, 4),)
-    assert (usage.cpu_stall, usage.io_stall) == (Stall(4_000, 1_000, 125, 12), None)
+    assert (usage.memory_bytes, usage.memory_peak_bytes) == (4_096, 0)
+    assert (usage.cpu_us, usage.throttled_us, usage.memory_max_events, usage.pids) == (5_000, 900, 2, 2)
+    assert (usage.read_bytes, usage.write_bytes, usage.cpu_stall_us, usage.io_stall_us) == (1, 2, 4_000, 0)
     assert Cgroup("gone", f"{cgroup.directory}/gone").usage() is None
 
 
@@ -185,7 +168,7 @@ def test_list_that_cannot_be_emptied_is_what_the_one_above_has(cgroup: Cgroup, m
 
     monkeypatch.setattr(CgroupNode, "write", refusing)
     cgroup.apply((Write("cpuset", "cpuset.cpus", "\n"),))
-    assert cgroup.node.cpuset.cpus == set(range(8))
+    assert cgroup.node.read("cpuset.cpus") == "0-7"
 
 
 def test_what_a_new_cgroup_holds_anyhow_is_not_written(cgroup: Cgroup) -> None:
@@ -244,23 +227,12 @@ def read(events: CgroupEvents) -> list[object]:
     return list(events.read()) if select.select([events], [], [], 5)[0] else []
 
 
-def test_counts_of_the_moment_are_handed_back(cgroup: Cgroup, events: CgroupEvents) -> None:
+def test_what_happened_before_is_not_told(cgroup: Cgroup, events: CgroupEvents) -> None:
     put(cgroup, "memory.events", "oom_kill 4\noom_group_kill 1\n")
 
-    assert events.watch(cgroup) == Counts(populated=True, oom_kills=4, oom_group_kills=1)
-    assert events.read() == []
-
-
-def test_reason_is_told_before_the_end(cgroup: Cgroup, events: CgroupEvents) -> None:
-    """Whichever the kernel notified first."""
     events.watch(cgroup)
-    put(cgroup, "cgroup.events", "populated 0\nfrozen 0\n")
-    put(cgroup, "pids.events", "max 3\n")
-    put(cgroup, "memory.events", "oom_kill 2\noom_group_kill 1\n")
-
-    told = read(events)
-    assert told[:4] == [OomKilled("task", 2), OomGroupKilled("task"), ForkRefused("task", 3), Emptied("task")]
-    assert set(map(type, told[4:])) <= {Emptied}
+    put(cgroup, "memory.events", "oom_kill 4\noom_group_kill 2\n")
+    assert events.read() == []
 
 
 def test_difference_is_told_once(cgroup: Cgroup, events: CgroupEvents) -> None:
@@ -272,19 +244,12 @@ def test_difference_is_told_once(cgroup: Cgroup, events: CgroupEvents) -> None:
     assert read(events) == [ForkRefused("task", 4)]
 
 
-def test_freezing_is_no_end(cgroup: Cgroup, events: CgroupEvents) -> None:
-    events.watch(cgroup)
-    put(cgroup, "cgroup.events", "populated 1\nfrozen 1\n")
-
-    assert read(events) == [Frozen("task", True)]
-
-
 def test_full_queue_makes_it_look_at_everything(cgroup: Cgroup, tmp_path: Path, events: CgroupEvents) -> None:
     other = make(tmp_path / "other")
     events.watch(cgroup)
     events.watch(other)
     put(cgroup, "pids.events", "max 1\n")
-    files = [os.open(f"{other.directory}/{file}", os.O_WRONLY) for file in ("memory.events", "cgroup.events")]
+    files = [os.open(f"{other.directory}/{file}", os.O_WRONLY) for file in ("memory.events", "pids.events")]
     for _ in range(int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())):
         for file in files:
             os.pwrite(file, b" ", 200)  # one by one in turn: the kernel merges equal ones
@@ -321,7 +286,7 @@ def test_controller_that_is_not_enabled_is_not_watched(cgroup: Cgroup, events: C
 
 
 def test_what_is_not_there_cannot_be_watched(tmp_path: Path, events: CgroupEvents) -> None:
-    with pytest.raises(CgroupError, match=r"cgroup\.events: cannot be watched: No such file"):
+    with pytest.raises(CgroupError, match=r"memory\.events: cannot be watched: No such file"):
         events.watch(Cgroup("gone", f"{tmp_path}/gone"))
 
 

@@ -12,7 +12,6 @@ from mesos_actor.isolation.cgroups import limits as limits_module
 from mesos_actor.isolation.cgroups.limits import (
     DEFAULTS,
     MAX_BYTES,
-    MAX_CPU,
     MAX_CPUS_MILLI,
     MEM_MIN_BYTES,
     PERIOD_US,
@@ -63,8 +62,6 @@ def asked(draw: st.DrawFn) -> Limits:
         io_weight=draw(st.none() | st.integers(1, 10_000)),
         devices=tuple(devices),
         huge_pages=tuple(HugePages(page_bytes=s, limit_bytes=s * draw(st.integers(0, 100))) for s in sizes),
-        cpuset_cpus=draw(st.none() | st.lists(st.integers(0, MAX_CPU), max_size=20).map(tuple)),
-        cpuset_mems=draw(st.none() | st.lists(st.integers(0, 1023), max_size=5).map(tuple)),
     )
 
 
@@ -110,8 +107,6 @@ def test_requests_and_limits_are_apart() -> None:
             io_weight=50,
             devices=(DeviceLimit(major=8, minor=16, read_bytes=MIB, writes=100),),
             huge_pages=(HugePages(page_bytes=2 * MIB, limit_bytes=8 * MIB),),
-            cpuset_cpus=(3, 0, 1),
-            cpuset_mems=(0,),
         )
     )
 
@@ -129,8 +124,6 @@ def test_requests_and_limits_are_apart() -> None:
         "io.max": "8:16 rbps=1048576 wbps=max riops=max wiops=100",
         "hugetlb.2MB.rsvd.max": "8388608",
         "hugetlb.2MB.max": "8388608",
-        "cpuset.cpus": "0-1,3",
-        "cpuset.mems": "0",
     }
 
 
@@ -145,11 +138,6 @@ def test_small_ones_are_raised_to_the_least_that_works() -> None:
 
     assert (found["cpu.weight"], found["cpu.max"]) == (str(WEIGHT_MIN), f"{QUOTA_MIN_US} {PERIOD_US}")
     assert (found["memory.low"], found["memory.max"]) == (str(MEM_MIN_BYTES), str(MEM_MIN_BYTES))
-
-
-def test_pinning_is_taken_back_by_naming_nothing() -> None:
-    assert contents(Limits(cpuset_cpus=()))["cpuset.cpus"] == "\n"
-    assert "cpuset.cpus" not in contents(Limits())
 
 
 @given(asked())
@@ -187,8 +175,6 @@ def test_exactly_what_was_asked_for_is_in_the_files(limits: Limits) -> None:
     if limits.mem_limit_bytes is not None and limits.mem_limit_bytes >= MEM_MIN_BYTES:
         assert high == str(limits.mem_limit_bytes)
     assert ("pids.max" in found) == (limits.pids_limit is not None)
-    if limits.cpuset_cpus is not None:
-        assert expanded(found["cpuset.cpus"]) == set(limits.cpuset_cpus)
     for pages in limits.huge_pages:
         assert found[f"hugetlb.{page_size_name(pages.page_bytes)}.max"] == str(pages.limit_bytes)
 
@@ -197,7 +183,7 @@ def test_exactly_what_was_asked_for_is_in_the_files(limits: Limits) -> None:
 @given(asked(), asked())
 def test_what_a_live_container_had_does_not_show_in_what_it_gets(before: Limits, after: Limits) -> None:
     """Every file that one may have changed is written by the other, but for the ones asked for by naming them."""
-    optional = {"pids.max", "io.weight", "io.max", "cpuset.cpus", "cpuset.mems"}
+    optional = {"pids.max", "io.weight", "io.max"}
     left = set(contents(before)) - set(contents(after))
 
     assert {file for file in left if not file.startswith("hugetlb.")} <= optional
@@ -254,8 +240,6 @@ def test_defaults_are_what_nothing_asked_for_would_write() -> None:
             "huge_pages.limit_bytes: 1 is no whole number",
         ),
         ({"huge_pages": (HugePages(page_bytes=2 * MIB, limit_bytes=0),) * 2}, "huge_pages: pages of 2097152 bytes"),
-        ({"cpuset_cpus": (-1,)}, "cpuset_cpus: -1 is out of range"),
-        ({"cpuset_mems": (1024,)}, "cpuset_mems: 1024 is out of range"),
     ],
 )
 def test_what_makes_no_sense_is_refused_by_name_value_and_fix(fields: dict[str, Any], text: str) -> None:

@@ -131,5 +131,5 @@ def test_arguments_are_judged(machine: str, name: str, arguments: tuple[int, ...
 
 
 def test_machine_without_a_table_is_refused() -> None:
-    with pytest.raises(InvalidInput, match=r"seccomp: there is no default profile for 'riscv64'.*use 'none'"):
+    with pytest.raises(InvalidInput, match=r"seccomp: there is no default profile for 'riscv64', only for"):
         default_program((), "riscv64")

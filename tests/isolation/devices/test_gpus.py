@@ -8,10 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.isolation.confinement.plan import Device
 from mesos_actor.isolation.devices import gpus
 from mesos_actor.isolation.devices.filter import DeviceRule
-from mesos_actor.isolation.devices.gpus import Gpu, GpuPool, Node, NotEnoughGpus, discover
+from mesos_actor.isolation.devices.gpus import Device, Gpu, GpuPool, Node, NotEnoughGpus, discover
 from mesos_actor.protocol.errors import InvalidInput
 
 

@@ -94,7 +94,7 @@ def test_an_executor_on_its_teams_network_is_known_without_a_search(monkeypatch:
 def test_executors_are_walked_once_for_each_change_and_not_for_each_connection() -> None:
     workload, walks = Workload(0), list[int]()
     framework = workload.frameworks[FrameworkId("f")] = HostedFramework(FrameworkId("f"), Mock())
-    executor = Executor(framework.framework_id, Role("*"), ExecutorInfo(ExecutorId("e"), Mock()), ContainerId("c"))
+    executor = Executor.new(framework.framework_id, Role("*"), ExecutorInfo(ExecutorId("e"), Mock()), ContainerId("c"))
     holders = SocketHolders(workload.executor_pids, lambda _: "172.30.0.2")
 
     async def holder() -> ContainerId | None:

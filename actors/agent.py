@@ -46,16 +46,11 @@ from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
 from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_sessions import ExecSessions
-from .agent_parts.executors import (
-    Executors,
-)
+from .agent_parts.executors import Executors
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.recovery import RECOVER_TIMER, Recovery
 from .agent_parts.registration import IDENTITY_KEY, Registration
-from .agent_parts.shutdown_delays import ShutdownDelays
-from .agent_parts.status_updates import (
-    StatusUpdates,
-)
+from .agent_parts.status_updates import StatusUpdates
 from .agent_parts.task_kills import TaskKills
 from .agent_parts.task_queues import TaskQueues
 from .agent_parts.tasks import Tasks
@@ -88,7 +83,6 @@ PARTS = (
     ExecSessions,
     ExecAudit,
     Checks,
-    ShutdownDelays,
     AgentAccess,
     Oversubscription,
     AgentResources,
@@ -107,10 +101,10 @@ class Agent(Actor):
         self.workload = Workload(settings.max_completed_tasks)
         self.workload.counters.executor_directory_max_allowed_age_secs = settings.gc_delay_ms / 1_000
         self.streams = UpdateStreams(settings.update_retry_ms * 1_000, settings.update_retry_max_ms * 1_000)
-        self.registration = Registration(settings, self.streams, self._introduction, self._left_behind)
+        self.registration = Registration(settings, self.streams, self._register_message, self._abandoned_text)
         self.reports = StatusUpdates(settings, self.registration, self.streams, self.workload, self.extensions)
-        self.conditions = Conditions(self._tell_conditions)
-        sizes = VolumeSizes(settings, self.workload, self._tell_conditions)
+        self.conditions = Conditions(self._report_conditions)
+        sizes = VolumeSizes(settings, self.workload, self._report_conditions)
         self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes)
         self.executors = Executors(settings, self.registration, self.reports, self.workload, self.resources)
         self.queues = TaskQueues(self.registration, self.reports, self.workload, self.conditions)
@@ -119,18 +113,18 @@ class Agent(Actor):
         )
         kills = self.tasks.kills
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
-        self.questions = ClientRequests(self.workload)
+        self.requests = ClientRequests(self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
-        self.lending = Oversubscription(settings, self.workload, self.questions, kills, self._tell_conditions)
-        self._ending = ""
+        self.oversubscription = Oversubscription(settings, self.workload, self.requests, kills, self._report_conditions)
+        self._shutdown_text = ""
         self._polls_left = 0
         for create in extensions:
             self.extensions.add(create(self))
-        parts = (self.registration, self.reports, self.executors, self.tasks, self.questions, self.disk, self.sessions)
+        parts = (self.registration, self.reports, self.executors, self.tasks, self.requests, self.disk, self.sessions)
         self._parts = Composition(
             (
                 self,
@@ -138,17 +132,16 @@ class Agent(Actor):
                 self.checks,
                 self.sessions.audit,
                 kills,
-                kills.delays,
                 self.queues,
                 self.access,
                 self.resources,
                 sizes,
-                self.lending,
+                self.oversubscription,
                 *self.extensions.parts,
             ),
             {
                 **self.guards,
-                Sender.MASTER: self.registration.asked_master,
+                Sender.MASTER: self.registration.candidate,
                 Sender.KEY_HOLDER: anybody,
                 Sender.LEADER: self.registration.leader,
                 Sender.NEW_EXECUTOR: self.executors.admitted,
@@ -185,13 +178,13 @@ class Agent(Actor):
         self.registration.load(ctx, identity if isinstance(identity, AgentIdentityRecord) else None)
         self.access.restore(records.get(ACCESS_KEY))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
-        self.lending.begin(ctx)
+        self.oversubscription.begin(ctx)
         if records:
             self.resources.load(ctx, records.get(RESOURCES_KEY))
             self.recovery.load(ctx, records)
         else:
             ctx.send(CONTAINERIZER, RecoverContainers(()))
-            self.registration.seek(ctx, at_once=True)
+            self.registration.find_leader(ctx, at_once=True)
 
     def _is_copy(self, ctx: Context, identity: AgentIdentityRecord) -> bool:
         """Whether the records were copied from another agent, which runs or will run elsewhere. Their tasks belong to
@@ -212,10 +205,10 @@ class Agent(Actor):
         has_left_out = self.recovery.is_late and any(map(self.recovery.may_be_queued, self.workload.runs()))
         if self.recovery.on_recovered(ctx, message):
             if has_left_out:  # first, so that the leader offers nothing before it has the whole report
-                self.registration.seek(ctx, at_once=False)
+                self.registration.find_leader(ctx, at_once=False)
             self.conditions.clear(ctx, RECOVERY)
             if not self.registration.connected:
-                self.registration.seek(ctx, at_once=True)
+                self.registration.find_leader(ctx, at_once=True)
 
     @timer(RECOVER_TIMER)
     def on_recover_timer(self, ctx: Context, _rest: str) -> None:
@@ -224,12 +217,12 @@ class Agent(Actor):
         if self.recovery.is_late:
             text = "nobody has told yet what runs here since the agent was started; it launches nothing until then"
             self.conditions.report(ctx, RECOVERY, text, blocks_launches=True)
-            if not (self.registration.connected or self.registration.seeking):
-                self.registration.seek(ctx, at_once=True)
+            if not (self.registration.connected or self.registration.is_searching):
+                self.registration.find_leader(ctx, at_once=True)
 
     # -- registration -----------------------------------------------------------------------------------------------
 
-    def _introduction(self, ctx: Context, registration: Registration) -> RegisterAgent:
+    def _register_message(self, ctx: Context, registration: Registration) -> RegisterAgent:
         """Build the registration message: the agent's identity and its whole workload."""
         self.queues.drop_all(ctx)
         settings = self.settings
@@ -261,11 +254,11 @@ class Agent(Actor):
             resource_state=self.resources.state(),
         )
 
-    def _left_behind(self) -> str:
+    def _abandoned_text(self) -> str:
         """What an operator must know before following the advice to start with an empty work directory."""
         count = len(self.resources.volumes)
         volumes = f"It has {count} persistent volumes: keep its directory `volumes`, which holds their data"
-        return ". ".join(filter(None, (self.workload.left_behind(), volumes if count else "")))
+        return ". ".join(filter(None, (self.workload.abandoned_text(), volumes if count else "")))
 
     @handles(Registered, sender=Sender.MASTER)
     def on_registered(self, ctx: Context, sender: Address, message: Registered) -> None:
@@ -276,27 +269,27 @@ class Agent(Actor):
             return
         self.access.use(ctx, message.access)
         self.extensions.emit("registered", ctx, message)
-        held = self.registration.release(sender, message)
+        held = self.registration.confirmed_launches(sender, message)
         if self.conditions.blocking is None:  # otherwise they are reported as missing
             for order in held:
                 self.tasks.run(ctx, order)
         if not repeated:
             self.reports.resume(ctx)
             if self.conditions.all:
-                self._tell_conditions(ctx)  # some may be newer than our registration request
+                self._report_conditions(ctx)  # some may be newer than our registration request
         self.tasks.on_missing(ctx, message.missing_tasks)
 
     @handles(ShutdownAgent, sender=Sender.MASTER)
     def on_shutdown_agent(self, ctx: Context, _sender: Address, message: ShutdownAgent) -> None:
         """The master rejects this agent: report why and exit. With `end_tasks`, terminate all tasks first."""
         if message.end_tasks and self.workload.containers:
-            self.registration.leave(ctx)
+            self.registration.disconnect(ctx)
             self.tasks.kills.end_all(ctx)
-            self._ending = message.text
+            self._shutdown_text = message.text
             self._polls_left = END_POLLS
             ctx.set_timer(END_TIMER, END_POLL_US)
         else:
-            self.registration.give_up(ctx, message.text)
+            self.registration.exit(ctx, message.text)
 
     @timer(END_TIMER)
     def on_end_timer(self, ctx: Context, _rest: str) -> None:
@@ -305,28 +298,28 @@ class Agent(Actor):
         if self.workload.containers and self._polls_left > 0:
             ctx.set_timer(END_TIMER, END_POLL_US)
         else:
-            self.registration.give_up(ctx, self._ending)
+            self.registration.exit(ctx, self._shutdown_text)
 
     @handles(Ping, sender=Sender.KEY_HOLDER)
     def on_ping(self, ctx: Context, sender: Address, message: Ping) -> None:
         """Answer the master's liveness check."""
-        self.registration.on_ping(ctx, sender, message, self._sign_of_life())
+        self.registration.on_ping(ctx, sender, message, self._pong())
 
-    def _sign_of_life(self) -> Pong:
+    def _pong(self) -> Pong:
         serving, digest = self.workload.serving(), self.workload.access.digest
         return Pong(
             self.registration.agent_id,
             serving,
             self.conditions.all,
-            self.reports.unasked,
+            self.reports.sent_end_reports,
             digest,
             self.workload.revocable,
             self.resources.sizes.report(),
         )
 
-    def _tell_conditions(self, ctx: Context) -> None:
+    def _report_conditions(self, ctx: Context) -> None:
         if self.registration.connected:
-            ctx.send_at_once(self.registration.master, self._sign_of_life())  # do not wait for a faulty disk
+            ctx.send_at_once(self.registration.master, self._pong())  # do not wait for a faulty disk
 
     @handles(ReportCondition, sender=Sender.PORT)
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:
@@ -349,10 +342,13 @@ class Agent(Actor):
     @handles(RunTasks, sender=Sender.KEY_HOLDER)
     def on_run_tasks(self, ctx: Context, sender: Address, message: RunTasks) -> None:
         """Launch the tasks. If they come from an older leader, or from one that we have left, send a rejection."""
-        if self.registration.stale(ctx, message.term):
+        if self.registration.is_stale(ctx, message.term):
             ctx.warn("stale_term", sender=sender, order="RunTasks", term=message.term)
             self.tasks.refuse(ctx, sender, message, Reason.AGENT_STALE_TERM)
-        elif self.registration.hold(ctx, sender, message) or self.registration.leader(ctx, sender, message) is None:
+        elif (
+            self.registration.queue_launch(ctx, sender, message)
+            or self.registration.leader(ctx, sender, message) is None
+        ):
             return
         elif not self.registration.connected:
             # We have reported our tasks to a master, or are about to. Another launch would make that report wrong, and
@@ -366,7 +362,7 @@ class Agent(Actor):
         else:
             self.tasks.run(ctx, message)
             if message.resource_version != self.resources.record.version:
-                self.registration.seek(ctx, at_once=True)  # an operation was lost
+                self.registration.find_leader(ctx, at_once=True)  # an operation was lost
 
     @handles(ReconcileTasks, sender=Sender.LEADER)
     def on_reconcile_tasks(self, ctx: Context, _sender: Address, message: ReconcileTasks) -> None:
@@ -379,7 +375,7 @@ class Agent(Actor):
         """The command never ran. Report a full disk before the task's end, which may trigger a relaunch."""
         if message.reason in ("full", "fetch-full"):
             self.disk.on_refused(ctx, message.text)
-        self.tasks.failed(ctx, message)
+        self.tasks.on_launch_failed(ctx, message)
 
     # -- sandboxes -------------------------------------------------------------------------------------------------
 

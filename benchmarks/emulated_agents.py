@@ -72,7 +72,7 @@ class EmulatedAgent(Actor):
 
     def on_start(self, ctx: Context) -> None:
         self.registration.load(ctx, AgentIdentityRecord(self.name))
-        self.registration.seek(ctx, at_once=True)
+        self.registration.find_leader(ctx, at_once=True)
 
     def _introduction(self, ctx: Context, registration: Registration) -> RegisterAgent:
         EmulatedAgent.attempts += 1

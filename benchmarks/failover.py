@@ -47,7 +47,7 @@ class BusyAgent(EmulatedAgent):
     def on_new_term(self, ctx: Context) -> None:
         if not self.held:
             self.held = {task.task_id: task for task in self.given}
-            self.registration.seek(ctx, at_once=True)
+            self.registration.find_leader(ctx, at_once=True)
 
 
 class Failover(NamedTuple):

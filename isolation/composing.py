@@ -7,9 +7,7 @@ containers go to all containerizers, and the replies are merged.
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from ..protocol.ids import Address, ContainerId, Node, Principal, local
 from ..protocol.messages.base import Message
@@ -28,10 +26,10 @@ from ..protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from ..protocol.ports import Outlet, TimerHandle
+from ..protocol.ports import Outlet
 from ..protocol.senders import may_send
 from .containerizer import ACCEPTS, Containerizer
-from .pipeline.answers import NOT_KNOWN
+from .pipeline.exit_reports import NOT_KNOWN
 
 NO_CONTAINERS = "process"
 """The kind that runs commands on the host only."""
@@ -39,7 +37,7 @@ NO_CONTAINERS = "process"
 MAX_FAILED = 10_000
 """Maximum launches of unknown kinds remembered, so that a retry gets the same reply. The oldest is dropped."""
 
-MAX_QUESTIONS = 8
+MAX_MEASUREMENTS = 8
 """Maximum concurrent measurements. Further requests get an empty reply."""
 
 
@@ -49,40 +47,25 @@ def kind_of(launch: LaunchContainer) -> str:
     return str(getattr(spec, "type", "") or "")
 
 
-class _Voice:
+class _InnerOutlet:
     """The outlet of an inner containerizer. Intercepts its messages to the agent."""
 
-    def __init__(self, name: str, outer: Outlet, hear: Callable[[str, Address, Message, str], None]) -> None:
+    def __init__(self, name: str, outer: Outlet, on_reply: Callable[[str, Address, Message, str], None]) -> None:
         self._kind = name
         self._outer = outer
-        self._hear = hear
-
-    @property
-    def name(self) -> str:
-        return self._outer.name
+        self._on_reply = on_reply
+        self.name, self.rng = outer.name, outer.rng
+        self.now_us, self.call_later, self.log = outer.now_us, outer.call_later, outer.log
 
     @property
     def node(self) -> Node:
         return self._outer.node
 
-    @property
-    def rng(self) -> random.Random:
-        return self._outer.rng
-
-    def now_us(self) -> int:
-        return self._outer.now_us()
-
     def send(self, to: Address, message: Message, cause: str = "") -> None:
-        self._hear(self._kind, to, message, cause)
-
-    def call_later(self, delay_us: int, fn: Callable[[], None]) -> TimerHandle:
-        return self._outer.call_later(delay_us, fn)
-
-    def log(self, event: str, level: str = "info", **fields: Any) -> None:
-        self._outer.log(event, level, **fields)
+        self._on_reply(self._kind, to, message, cause)
 
 
-class _Question:
+class _PendingRequest:
     """A request sent to all containerizers: the replies received and those still pending."""
 
     def __init__(self, kinds: Mapping[str, object]) -> None:
@@ -102,14 +85,14 @@ class ComposingContainerizer:
         #: The containerizer of each container, until it is forgotten. Bounded by their own limits.
         self._owner: dict[ContainerId, str] = {}
         self._failed: dict[ContainerId, ContainerFailed] = {}
-        self._recovery: _Question | None = None
-        self._measurements: dict[str, _Question] = {}
+        self._recovery: _PendingRequest | None = None
+        self._measurements: dict[str, _PendingRequest] = {}
         self._agent = local("agent")
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         for kind, one in self._by_kind.items():
-            one.start(_Voice(kind, outlet, self._hear))
+            one.start(_InnerOutlet(kind, outlet, self._on_reply))
 
     def on_flush(self) -> None:
         for one in self._by_kind.values():
@@ -133,7 +116,7 @@ class ComposingContainerizer:
             case KillContainer() | UpdateContainer() | ForgetContainer() | WriteFile():
                 self._on_one(sender, cause, principal, message)
             case RecoverContainers():
-                self._recovery = _Question(self._by_kind)
+                self._recovery = _PendingRequest(self._by_kind)
                 self._to_all(sender, cause, principal, message)
             case MeasureContainers():
                 self._on_measure(sender, cause, principal, message)
@@ -184,15 +167,15 @@ class ComposingContainerizer:
             self._owner.pop(container_id, None)
 
     def _on_measure(self, sender: Address, cause: str, principal: Principal, message: MeasureContainers) -> None:
-        if message.operation_id in self._measurements or len(self._measurements) >= MAX_QUESTIONS:
+        if message.operation_id in self._measurements or len(self._measurements) >= MAX_MEASUREMENTS:
             self._outlet.send(sender, ContainerUsage((), message.operation_id))
             return
-        self._measurements[message.operation_id] = _Question(self._by_kind)
+        self._measurements[message.operation_id] = _PendingRequest(self._by_kind)
         self._to_all(sender, cause, principal, message)
 
     # -- replies from the containerizers ----------------------------------------------------------------------------
 
-    def _hear(self, kind: str, to: Address, message: Message, cause: str) -> None:
+    def _on_reply(self, kind: str, to: Address, message: Message, cause: str) -> None:
         match message:
             case ContainersRecovered():
                 self._on_recovered(kind, message)
@@ -205,23 +188,23 @@ class ComposingContainerizer:
                 self._outlet.send(to, message, cause)
 
     def _on_recovered(self, kind: str, message: ContainersRecovered) -> None:
-        question = self._recovery
+        request = self._recovery
         for one in message.containers:
             self._owner[one.container_id] = kind
-        if question is None:
+        if request is None:
             return
-        question.missing.discard(kind)
-        question.containers += message.containers
-        if not question.missing:
+        request.missing.discard(kind)
+        request.containers += message.containers
+        if not request.missing:
             self._recovery = None
-            self._outlet.send(self._agent, ContainersRecovered(tuple(question.containers)))
+            self._outlet.send(self._agent, ContainersRecovered(tuple(request.containers)))
 
     def _on_usage(self, kind: str, message: ContainerUsage) -> None:
-        question = self._measurements.get(message.operation_id)
-        if question is None or kind not in question.missing:
+        request = self._measurements.get(message.operation_id)
+        if request is None or kind not in request.missing:
             return
-        question.missing.discard(kind)
-        question.usages += message.usages
-        if not question.missing:
+        request.missing.discard(kind)
+        request.usages += message.usages
+        if not request.missing:
             del self._measurements[message.operation_id]
-            self._outlet.send(self._agent, ContainerUsage(tuple(question.usages), message.operation_id))
+            self._outlet.send(self._agent, ContainerUsage(tuple(request.usages), message.operation_id))

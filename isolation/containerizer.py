@@ -95,8 +95,3 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The operator's settings from `[agent]`."""
     sources: Sources = DEFAULT_SOURCES
     """For `fetch`. The containerizers of an agent share one download cache."""
-
-    @property
-    def pids_limit(self) -> int:
-        """The default process limit per container; 0: no limit."""
-        return self.settings.container_pids_limit

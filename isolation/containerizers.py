@@ -43,7 +43,7 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
         config.work_dir,
         config.executor_environment,
         volume_roots=config.volume_roots,
-        pids_limit=config.pids_limit,
+        pids_limit=config.settings.container_pids_limit,
         sources=config.sources,
     )
 

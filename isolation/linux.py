@@ -11,25 +11,21 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from .cgroups.cpu_set_isolator import ProcessorsIsolator
-from .cgroups.isolator import CgroupIsolator
+from .cgroups.cpu_sets import ProcessorsIsolator
+from .cgroups.isolator import CgroupIsolator, TeamWeightsIsolator
 from .cgroups.limits import UNLIMITED
-from .cgroups.team_weights import TeamWeightsIsolator
 from .cgroups.tree import TREE, make_tree
 from .confinement.isolator import RootIsolator
 from .containerizer import ContainerizerConfig
-from .devices.gpus import discover
-from .devices.isolator import DevicesIsolator
+from .devices.isolator import DevicesIsolator, discover
 from .disk.isolator import DiskIsolator
 from .launcher.client import IDLE_S
 from .network.commands import NetworkHost
-from .network.connections import ConnectionSweeper
-from .network.isolator import NetworkIsolator
+from .network.isolator import ConnectionSweeper, NetworkIsolator
 from .network.port_filter import PortsIsolator
 from .pipeline.exit_reports import EXIT_REPEAT_US
-from .pipeline.isolator import BaseIsolator
+from .pipeline.isolator import BaseIsolator, PeriodicIsolator
 from .pipeline.paths import sandboxes_of
-from .pipeline.periodic import PeriodicIsolator
 from .pipeline.pipeline import ProcessContainerizer
 
 _DIGEST_CHARACTERS = 8

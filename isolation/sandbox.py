@@ -1,34 +1,196 @@
-"""The `sandbox` port: reads files in sandboxes and deletes old sandboxes.
+"""The `sandbox` port: reads and lists files in sandboxes, and deletes old sandboxes.
 
 Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each team has
-a thread for its reads. For deletion, see sandbox_collector.py.
+a thread for its reads.
+
+Sandboxes go oldest first. That is throttled, because thousands of deletions at once halve the launch rate on ext4.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
+import functools
+import grp
+import heapq
 import os
+import pwd
 import stat
 import threading
-from collections.abc import Callable, Mapping
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import islice
 from pathlib import Path
 
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import Address, ContainerId, Principal
 from ..protocol.messages.base import Message
+from ..protocol.messages.bounds import MAX_FEW
 from ..protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
-from ..protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
+from ..protocol.messages.listings import MAX_LISTINGS, DirectoryEntry, FileList, ListFiles
 from ..protocol.ports import Outlet
+from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender, may_send
-from .inside import INNER_LINKS, open_inside
+from .disk.space import space_of
+from .inside import INNER_LINKS, open_inside, remove_tree
 from .launcher.process_tree import boot_id
 from .output.files import STREAMS, OutputFiles, Span, open_sandbox
-from .pipeline.paths import sandbox_of
+from .pipeline.paths import directory_name, sandbox_of, sandboxes_of
 from .pipeline.threads import Threads
-from .sandbox_collector import SandboxCollector
-from .sandbox_listing import list_files
+
+MAX_SCANNED = 1_000_000
+"""A directory with more entries cannot be listed."""
+
+
+def list_files(sandbox: str, request: ListFiles) -> FileList:
+    """Return the answer to `request`. Never raises."""
+    try:
+        try:
+            entries, last = list_directory(sandbox, request.path, MAX_FEW, bytes.fromhex(request.after))
+            return FileList(request.operation_id, entries, next=last.hex())
+        except NotADirectoryError:
+            with _opened(sandbox, request.path, os.O_PATH) as file:
+                entry = _entry(request.path.rpartition("/")[2].encode(), os.fstat(file))
+            return FileList(request.operation_id, (entry,), is_directory=False)
+    except OSError as error:
+        problem = "it leads out of the sandbox" if error.errno == errno.EXDEV else error.strerror
+    except ValueError:
+        problem = "the path has a NUL character, or `after` is not the `next` of a page"
+    return FileList(request.operation_id, error=f"path: cannot list {request.path!r:.200}: {problem}")
+
+
+def list_directory(sandbox: str, path: str, limit: int, after: bytes = b"") -> tuple[tuple[DirectoryEntry, ...], bytes]:
+    """Return the first `limit` entries whose names sort behind `after`, and the `after` of the next page, or b"".
+    Raises OSError, ValueError."""
+    found = []
+    with _opened(sandbox, path or ".", os.O_RDONLY | os.O_DIRECTORY) as directory, os.scandir(directory) as scan:
+        names = (os.fsencode(entry.name) for entry in islice(scan, MAX_SCANNED))
+        page = heapq.nsmallest(limit, (name for name in names if name > after))
+        if next(scan, None) is not None:
+            raise OSError(errno.EFBIG, f"it has more than {MAX_SCANNED} entries")
+        for name in page:
+            with contextlib.suppress(FileNotFoundError):  # removed during the listing
+                found.append(_entry(name, os.lstat(name, dir_fd=directory)))
+    return tuple(found), page[-1] if len(page) == limit else b""
+
+
+@contextlib.contextmanager
+def _opened(sandbox: str, path: str, flags: int) -> Iterator[int]:
+    if "\0" in path:
+        raise ValueError(path)
+    with contextlib.ExitStack() as stack:
+        top = open_sandbox(sandbox)
+        stack.callback(os.close, top)
+        descriptor = open_inside(top, path, flags, INNER_LINKS)
+        stack.callback(os.close, descriptor)
+        yield descriptor
+
+
+def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:
+    owner = _name(pwd.getpwuid, about.st_uid), _name(grp.getgrgid, about.st_gid)
+    text = name.decode(errors="replace")
+    return DirectoryEntry(text, about.st_mode, about.st_nlink, about.st_size, int(about.st_mtime), *owner)
+
+
+@functools.lru_cache(maxsize=1_000)
+def _name(look_up: Callable[[int], Sequence[object]], number: int) -> str:
+    try:
+        return str(look_up(number)[0])
+    except KeyError:
+        return str(number)
+
+
+MAX_DELETIONS = 10_000
+"""Maximum sandboxes deleted per CollectGarbage; the next request continues."""
+
+
+class SandboxCollector:
+    """`is_live` and `free_permille` must be thread-safe. Once `stop` is set, a removal ends after its current file."""
+
+    def __init__(
+        self,
+        work_dir: Path,
+        is_live: Callable[[ContainerId], bool],
+        free_permille: Callable[[], int],
+        pause_s: float,
+        stop: threading.Event,
+    ) -> None:
+        self._work_dir = work_dir
+        self._is_live = is_live
+        self._free_permille = free_permille
+        self._pause_s = pause_s
+        self._stop = stop
+
+    def collect(self, message: CollectGarbage) -> tuple[GarbageCollected, list[str]]:
+        """Remove the sandboxes that `message` asks for. Returns the answer, and the paths that could not be removed."""
+        newest_s = time.time() - allowed_age_ms(max(0, message.max_age_ms), self._free_permille()) / 1000
+        ended = sorted(self._ended(_names_of(message.keep), newest_s))
+        removed: list[ContainerId] = []
+        failed: list[str] = []
+        try:
+            for changed_s, path in ended[:MAX_DELETIONS]:
+                if changed_s >= newest_s or self._stop.is_set():
+                    break
+                if self._is_live(ContainerId(path.name)):
+                    continue
+                if remove_tree(path, self._stop.is_set):
+                    removed.append(ContainerId(path.name))
+                else:
+                    failed.append(str(path))
+                if message.until_free_bytes and space_of(self._work_dir).free_bytes >= message.until_free_bytes:
+                    break
+                self._stop.wait(self._pause_s)
+        except OSError as error:
+            failed.append(f"{error.filename}: {error.strerror}")
+        return GarbageCollected(tuple(removed), self._free_permille(), len(failed), len(ended) - len(removed)), failed
+
+    def _ended(self, keep: set[str], newest_s: float) -> Iterator[tuple[float, Path]]:
+        """Yield each ended container's sandbox with its last change. Removes empty directories up to `newest_s`."""
+        for framework in _folders(sandboxes_of(self._work_dir)):
+            if not (sandboxes := _folders(framework)):
+                _remove_if_empty(framework, newest_s)
+            for sandbox in sandboxes:
+                if not (sandbox.name in keep or self._is_live(ContainerId(sandbox.name)) or self._stop.is_set()):
+                    yield _last_change_s(sandbox), sandbox
+
+
+def _names_of(ids: Iterable[str]) -> set[str]:
+    names = set()
+    for one in ids:
+        with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
+            names.add(directory_name("id", one))
+    return names
+
+
+def _folders(path: Path) -> list[Path]:
+    try:
+        with os.scandir(path) as entries:
+            return [Path(entry.path) for entry in entries if entry.is_dir(follow_symlinks=False)]
+    except OSError:
+        return []  # gone, or never there
+
+
+def _remove_if_empty(framework: Path, newest_s: float) -> None:
+    try:
+        if framework.stat().st_mtime < newest_s:
+            framework.rmdir()
+    except OSError:
+        return  # in use again
+
+
+def _last_change_s(sandbox: Path) -> float:
+    """The sandbox's last modification time, based on its top level only."""
+    newest = 0.0
+    for path in (sandbox, sandbox / "stdout", sandbox / "stderr"):
+        try:
+            found = path.lstat()
+        except OSError:
+            continue
+        newest = max(newest, min(found.st_mtime, found.st_ctime))  # a task can set the first to the future
+    return newest
+
 
 MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""

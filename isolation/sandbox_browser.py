@@ -15,8 +15,7 @@ from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
 from .pipeline.paths import sandbox_of
 from .pipeline.threads import Threads
-from .sandbox import ReadError, read_piece
-from .sandbox_listing import list_directory
+from .sandbox import ReadError, list_directory, read_piece
 
 MAX_ENTRIES = 10_000
 """Limit on the entries listed of one directory."""

@@ -1,4 +1,4 @@
-"""Selects an agent's isolation mode from its configuration and the host's capabilities.
+"""Selects an agent's isolation mode from its configuration and the host's capabilities, and finds what the host lacks.
 
 The default is `cgroups`. If the host lacks support, a cluster agent refuses to start and lists the unmet requirements,
 because users would otherwise rely on unenforced limits. A single-host trial falls back to `process` and shows a warning
@@ -7,13 +7,36 @@ for as long as it runs.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Collection, Sequence
+from pathlib import Path
 from typing import Literal
 
 import msgspec
 
 from ..protocol.errors import ConfigError
+from ..protocol.resources import ranges
+from ..protocol.resources.bundle import Resources
 from .cgroups.host import Missing, find
+from .disk.quota import allocates_ahead, why_no_quotas
+from .network.rules import SOURCE_PORTS
+
+
+def unenforced(
+    work_dir: Path, resources: Resources, isolation: str, containerizers: Collection[str]
+) -> tuple[str, ...]:
+    """Return the names of the unmet requirements of an agent that offers `resources`. Raises OSError."""
+    disks = {work_dir, *(Path(one.details.root) for one in resources if one.details and one.details.root)}
+    lacking = {
+        "root": os.geteuid() != 0,
+        "cgroups": isolation != "cgroups",
+        "project-quotas": any(map(why_no_quotas, disks)),
+        "xfs-allocsize": any(map(allocates_ahead, disks)),
+        "source-ports": bool(ranges.intersect(resources.ranges("ports"), (SOURCE_PORTS,))),
+        "docker": "docker" in containerizers,
+    }
+    return tuple(name for name, is_lacking in lacking.items() if is_lacking)
+
 
 Isolation = Literal["cgroups", "process"]
 NAMES: tuple[Isolation, ...] = ("cgroups", "process")

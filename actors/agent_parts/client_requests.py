@@ -41,35 +41,13 @@ MAX_READ_BYTES = 256 * 1024
 """Limit on the file data in one reply."""
 
 
-class UsageRow(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One row of `usage`."""
+class UsageRow(Usage, frozen=True, kw_only=True):
+    """One row of `usage`: a container's usage, and what runs in it."""
 
-    container_id: str
     framework_id: str
     task_id: str
     executor_id: str
     name: str
-    processes: int
-    cpu_time_ms: int
-    rss_bytes: int
-    timestamp_us: int
-    memory_peak_bytes: int = 0
-    """For this field and the following ones, see `Usage` in protocol/messages/containers.py."""
-    memory_limit_bytes: int = 0
-    cpus_limit_milli: int = 0
-    throttled_ms: int = 0
-    read_bytes: int = 0
-    write_bytes: int = 0
-    cpu_stall_ms: int = 0
-    memory_stall_ms: int = 0
-    io_stall_ms: int = 0
-    oom_kills: int = 0
-    forks_refused: int = 0
-    disk_bytes: int = 0
-    disk_limit_bytes: int = 0
-
-
-_COUNTED = UsageRow.__struct_fields__[UsageRow.__struct_fields__.index("memory_peak_bytes") :]
 
 
 class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -82,7 +60,7 @@ class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
     state: str
 
 
-Question = ListFiles | ReadFile | WriteFile | Query
+Request = ListFiles | ReadFile | WriteFile | Query
 OnUsage = Callable[[Context, Mapping[ContainerId, Usage]], None]
 
 
@@ -107,10 +85,10 @@ def _info_of(workload: Workload, framework_id: FrameworkId) -> FrameworkInfo:
     return workload.owners.of(framework_id) if hosted is None else hosted.info
 
 
-class _Waiting(msgspec.Struct, frozen=True):
-    asker: Address
+class _Pending(msgspec.Struct, frozen=True):
+    sender: Address
     since_us: int
-    question: Question
+    request: Request
     principal: Principal
 
 
@@ -119,33 +97,33 @@ class ClientRequests:
 
     def __init__(self, workload: Workload) -> None:
         self._workload = workload
-        self._waiting: dict[OperationId, _Waiting] = {}
+        self._waiting: dict[OperationId, _Pending] = {}
         self._on_usage: list[tuple[Principal, OnUsage]] = []
         self._number = 0
         self._usages: dict[ContainerId, Usage] = {}
         self._measured_us: int | None = None
 
-    def _await(self, ctx: Context, asker: Address, question: Question) -> OperationId | None:
+    def _add_pending(self, ctx: Context, sender: Address, request: Request) -> OperationId | None:
         """Return an internal id for the request. If too many are pending, refuse the request and return None."""
         for name, waiting in list(self._waiting.items()):
             if ctx.now_us - waiting.since_us < DEADLINE_US:
                 break
-            if not isinstance(waiting.question, ListFiles):  # a slow listing still has its place in the port
+            if not isinstance(waiting.request, ListFiles):  # a slow listing still has its place in the port
                 del self._waiting[name]
         alike, limit = list(self._waiting.values()), MAX_WAITING
-        if isinstance(question, ListFiles):
-            alike, limit = [one for one in alike if isinstance(one.question, ListFiles)], MAX_LISTINGS
+        if isinstance(request, ListFiles):
+            alike, limit = [one for one in alike if isinstance(one.request, ListFiles)], MAX_LISTINGS
         if self._workload.access.is_full_for(ctx.principal, len(alike), limit, (one.principal for one in alike)):
-            self._refuse(ctx, asker, question, "full", f"the agent answers {len(alike)} questions already")
+            self._refuse(ctx, sender, request, "full", f"the agent answers {len(alike)} questions already")
             return None
         self._number += 1
         name = OperationId(f"q{self._number}")
-        self._waiting[name] = _Waiting(asker, ctx.now_us, question, ctx.principal)
+        self._waiting[name] = _Pending(sender, ctx.now_us, request, ctx.principal)
         return name
 
-    def _refuse(self, ctx: Context, asker: Address, question: Question, reason: str, text: str) -> None:
-        about = type(question).__name__
-        ctx.send(asker, Refused(reason, text, operation_id=question.operation_id, about=about))
+    def _refuse(self, ctx: Context, sender: Address, request: Request, reason: str, text: str) -> None:
+        about = type(request).__name__
+        ctx.send(sender, Refused(reason, text, operation_id=request.operation_id, about=about))
 
     # -- files ------------------------------------------------------------------------------------------------------
 
@@ -155,7 +133,7 @@ class ClientRequests:
         if not may_read(self._workload, ctx.principal, message.framework_id, message.container_id):
             text = f"principal '{ctx.principal}' may not read files of container '{message.container_id}'"
             self._refuse(ctx, sender, message, "unauthorized", f"{text}; use a key with its role, or the cluster's")
-        elif (name := self._await(ctx, sender, message)) is not None:
+        elif (name := self._add_pending(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
                 access, owner = self._workload.access, _info_of(self._workload, message.framework_id).principal
                 team = access.team_of(owner) if access.enforced else ""
@@ -179,14 +157,14 @@ class ClientRequests:
         elif message.path != STDIN:
             text = f"path: {message.path!r:.200} cannot be written to, only {STDIN!r}"
             self._refuse(ctx, sender, message, "invalid", text)
-        elif (name := self._await(ctx, sender, replace(message, data=b""))) is not None:  # 1,000 may be pending
+        elif (name := self._add_pending(ctx, sender, replace(message, data=b""))) is not None:  # 1,000 may be pending
             ctx.send(CONTAINERIZER, replace(message, operation_id=name))
 
     @handles(FileData, FileList, sender=Sender.PORT)
     def on_file(self, ctx: Context, _sender: Address, message: FileData | FileList) -> None:
         waiting = self._waiting.pop(message.operation_id, None)
         if waiting is not None:
-            ctx.send(waiting.asker, replace(message, operation_id=waiting.question.operation_id))
+            ctx.send(waiting.sender, replace(message, operation_id=waiting.request.operation_id))
 
     # -- rows -------------------------------------------------------------------------------------------------------
 
@@ -207,7 +185,7 @@ class ClientRequests:
         elif self._measured_us is not None and ctx.now_us - self._measured_us <= USAGE_MAX_AGE_US:
             self._answer(ctx, sender, ctx.principal, message, self._usage_rows())
         else:
-            name = self._await(ctx, sender, message)
+            name = self._add_pending(ctx, sender, message)
             if name is not None:
                 ctx.send(CONTAINERIZER, MeasureContainers(tuple(self._workload.containers), name))
 
@@ -229,8 +207,8 @@ class ClientRequests:
         while self._on_usage:
             self._on_usage.pop()[1](ctx, self._usages)
         waiting = self._waiting.pop(message.operation_id, None)
-        if waiting is not None and isinstance(waiting.question, Query):
-            self._answer(ctx, waiting.asker, waiting.principal, waiting.question, self._usage_rows())
+        if waiting is not None and isinstance(waiting.request, Query):
+            self._answer(ctx, waiting.sender, waiting.principal, waiting.request, self._usage_rows())
 
     def _usage_rows(self) -> list[UsageRow]:
         rows: list[UsageRow] = []
@@ -238,30 +216,25 @@ class ClientRequests:
             entry = self._workload.containers.get(container_id)
             if entry is None:
                 continue
-            run = entry if isinstance(entry, TaskRun) else None
+            task = entry.task if isinstance(entry, TaskRun) else None
             rows.append(
                 UsageRow(
-                    container_id,
-                    entry.framework_id,
-                    run.task.task_id if run is not None else "",
-                    entry.info.executor_id if not isinstance(entry, TaskRun) else "",
-                    run.task.name if run is not None else "",
-                    usage.processes,
-                    usage.cpu_time_ms,
-                    usage.rss_bytes,
-                    usage.timestamp_us,
-                    **{name: getattr(usage, name) for name in _COUNTED},
+                    **msgspec.structs.asdict(usage),
+                    framework_id=entry.framework_id,
+                    task_id="" if task is None else task.task_id,
+                    executor_id="" if isinstance(entry, TaskRun) else entry.info.executor_id,
+                    name="" if task is None else task.name,
                 )
             )
         return rows
 
     def _answer(
-        self, ctx: Context, asker: Address, principal: Principal, query: Query, rows: Sequence[UsageRow | CompletedRow]
+        self, ctx: Context, sender: Address, principal: Principal, query: Query, rows: Sequence[UsageRow | CompletedRow]
     ) -> None:
         """Send one page of the matching rows that `principal` may see, ordered by container id."""
         unknown = [name for name in query.match if rows and not hasattr(rows[0], name)]
         if unknown:
-            self._refuse(ctx, asker, query, "invalid", f"match: there is no field '{unknown[0]}' in '{query.what}'")
+            self._refuse(ctx, sender, query, "invalid", f"match: there is no field '{unknown[0]}' in '{query.what}'")
             return
         limit = max(1, min(query.limit, MAX_PAGE))
         found = [
@@ -273,4 +246,4 @@ class ClientRequests:
         ]
         page = found[:limit]
         texts = tuple(msgspec.json.encode(row).decode() for row in page)
-        ctx.send(asker, QueryResult(query.operation_id, texts, page[-1].container_id if len(found) > limit else ""))
+        ctx.send(sender, QueryResult(query.operation_id, texts, page[-1].container_id if len(found) > limit else ""))

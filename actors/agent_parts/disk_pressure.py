@@ -31,8 +31,8 @@ DISK = local("disk")
 CONDITION = "disk-full"
 MEASURE_AGAIN_US = 10_000_000
 """Delay before sandboxes are measured again, when no container was worth terminating."""
-WORTH = 10
-"""A container is terminated only if that frees at least 1/WORTH of the missing space."""
+MIN_FREED_SHARE = 10
+"""A container is terminated only if that frees at least 1/MIN_FREED_SHARE of the missing space."""
 
 
 class DiskPressure:
@@ -102,7 +102,7 @@ class DiskPressure:
         self._measuring = False
         if not self.full:
             return
-        asked = {name: self._asked_bytes(name) for name in self._workload.containers}
+        asked = {name: self._requested_bytes(name) for name in self._workload.containers}
         sizes = [one for one in message.sizes if one.container_id in asked]
         missing = self.space.missing_inodes or self.space.missing_bytes
         found = biggest_writer(sizes, asked, self.space.lacking, missing)
@@ -116,20 +116,20 @@ class DiskPressure:
         ctx.warn("biggest_writer_ended", container=found.container_id, text=text)
         ctx.send_at_once(CONTAINERIZER, KillContainer(found.container_id, 0, "disk", text))
 
-    def _asked_bytes(self, name: ContainerId) -> int:
+    def _requested_bytes(self, name: ContainerId) -> int:
         entry = self._workload.containers[name]
         resources = entry.total.now()[0] if isinstance(entry, Executor) else entry.task.resources
         return resources.disk_bytes()
 
 
 def biggest_writer(
-    sizes: Sequence[SandboxSize], asked_bytes: Mapping[ContainerId, int], what: str, missing: int
+    sizes: Sequence[SandboxSize], requested_bytes: Mapping[ContainerId, int], what: str, missing: int
 ) -> SandboxSize | None:
     """Return the sandbox that exceeds its disk request the most, or that has the most files if `what` is `inodes`. None
     if terminating its container would not help."""
 
     def excess(one: SandboxSize) -> int:
-        return one.inodes if what == "inodes" else one.used_bytes - asked_bytes.get(one.container_id, 0)
+        return one.inodes if what == "inodes" else one.used_bytes - requested_bytes.get(one.container_id, 0)
 
     found = max(sizes, key=excess, default=None)
-    return found if found is not None and excess(found) > 0 and excess(found) * WORTH >= missing else None
+    return found if found is not None and excess(found) > 0 and excess(found) * MIN_FREED_SHARE >= missing else None

@@ -9,20 +9,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...protocol.ids import (
-    Address,
-    ContainerId,
-    ExecutorId,
-    FrameworkId,
-    Node,
-    Principal,
-    TaskId,
-    address,
-    node_of,
-)
+from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Node, Principal, TaskId, address, node_of
 from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
+from ...protocol.messages.check_values import CheckStatus
 from ...protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer
 from ...protocol.messages.executors import (
+    ExecutorAcknowledged,
     ExecutorRegistered,
     ExecutorUpdate,
     KillExecutorTask,
@@ -35,13 +28,11 @@ from ...protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, 
 from ...protocol.messages.values import ExecutorInfo, Status, Task
 from ...protocol.ownership import PREEMPTION, TRUSTED, may_act_for
 from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, TaskState
+from ...protocol.task_state import TELLABLE, Reason, Source, TaskState
 from ..actor import Context, handles
 from ..composition import timer
 from ..reservations.agent_resources import AgentResources
 from ..settings import AgentSettings
-from .container_sizes import size_of, with_size
-from .executor_updates import KILLED_QUEUED, ExecutorUpdates
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -56,26 +47,70 @@ from .launches import (
 )
 from .registration import Registration
 from .status_updates import RESIZE_TIMER, StatusUpdates
-from .workload import Executor, HostedFramework, TaskRun, Workload
+from .update_streams import UpdateVerdict
+from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
+
+MAX_TIMESTAMP_US = 10**17
+"""In the year 5138; every format of dates can show it."""
+_CODES = range(-(1 << 31), 1 << 31)
+"""Exit statuses, signals and results of checks: 32 bits, as in Mesos' messages."""
+
+
+def bounded(reported: Status, now_us: int) -> Status:
+    """Return only the fields that an executor may set. What exceeds a limit is left out, or replaced by `now_us`."""
+    data, labels, text = reported.data, reported.labels, reported.message[:MAX_STATUS_CHARS]
+    if len(data) > MAX_STATUS_BYTES:
+        data, text = b"", f"{text} (its data, {len(data)} bytes, was left out: at most {MAX_STATUS_BYTES} are sent)"
+    if sum(len(key) + len(value) + 1 for key, value in labels) > MAX_LABELS_BYTES:
+        labels, text = (), f"{text} (its labels were left out: at most {MAX_LABELS_BYTES} characters are sent)"
+    check = reported.check_status
+    return Status(
+        reported.task_id,
+        reported.state,
+        Source.EXECUTOR,
+        reported.reason,
+        text,
+        timestamp_us=reported.timestamp_us if 0 < reported.timestamp_us < MAX_TIMESTAMP_US else now_us,
+        data=data,
+        healthy=reported.healthy,
+        exit_status=_code(reported.exit_status),
+        signal=_code(reported.signal),
+        labels=labels,
+        check_status=None if check is None else CheckStatus(check.kind, _code(check.code)),
+        changed_check=reported.changed_check,
+    )
+
+
+def _code(value: int | None) -> int | None:
+    return value if value is not None and value in _CODES else None
+
+
+MAX_UPDATE_NAME = 255
+"""Longer update ids are refused, because they are stored to detect duplicates."""
+_ENDS = TELLABLE - {TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING}
+KILLED_QUEUED = TaskOutcome(
+    TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, "Killed before it was delivered to the executor"
+)
+
 
 REGISTRATION_TIMER = "executor:"
 """Timer prefix, followed by the container id: the executor's registration deadline."""
 SHUTDOWN_TIMER = "shutdown:"
 """Timer prefix, followed by the container id: the executor's shutdown deadline."""
 
-DOUBT_TIMER = "doubt:"
+RECONCILE_TIMER = "reconcile-executor:"
 """Timer prefix, followed by the container id: the deadline for an update after a launch or a kill."""
-DOUBT_US = 10_000_000
+RECONCILE_US = 10_000_000
 """If a launched task has no update or a killed task has not ended after this time, the executor is reconciled."""
 
 
-MAX_TAKEN = 1_000
+MAX_RESENT_UPDATES = 1_000
 """Limit on updates accepted from one registration. The rest stay unacknowledged, so the executor retries them."""
 
 NOT_REGISTERED = TaskOutcome(
     TaskState.FAILED, Reason.EXECUTOR_REGISTRATION_TIMEOUT, "The executor did not register with the agent in time"
 )
-NOT_BACK = TaskOutcome(
+NOT_REREGISTERED = TaskOutcome(
     TaskState.GONE, Reason.EXECUTOR_REREGISTRATION_TIMEOUT, "The executor did not come back to the agent in time"
 )
 IMPOSTOR = TaskOutcome(
@@ -99,7 +134,6 @@ class Executors:
         self._registration = registration
         self._reports = reports
         self._workload = workload
-        self._updates = ExecutorUpdates(registration, reports, workload, self.shut_down)
 
     # -- launch -----------------------------------------------------------------------------------------------------
 
@@ -125,8 +159,8 @@ class Executors:
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
             launch = with_access(launch, self._workload.access, framework.info.principal, order.secrets)
-            executor.size_told = size_of(executor, self._workload, self._settings, ctx.node)
-            launch = with_size(launch, executor.size_told)
+            executor.requested_size = size_of(executor, self._workload, self._settings, ctx.node)
+            launch = with_size(launch, executor.requested_size)
             ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal))
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
         elif executor.stopping or executor.must_stop:
@@ -139,8 +173,8 @@ class Executors:
         """Resize the container to the total resources of the executor and its tasks, if that total has changed."""
         if executor.container_id in self._workload.containers:
             update = size_of(executor, self._workload, self._settings, ctx.node)
-            if update != executor.size_told:
-                executor.size_told = update
+            if update != executor.requested_size:
+                executor.requested_size = update
                 ctx.send(CONTAINERIZER, update)
 
     @timer(RESIZE_TIMER)
@@ -157,33 +191,33 @@ class Executors:
         if executor.address:
             for batch in batches(tasks):
                 executor.send(ctx, LaunchTasks(batch))
-            self._doubt(ctx, executor)
+            self._reconcile_later(ctx, executor)
 
-    def _doubt(self, ctx: Context, executor: Executor) -> None:
+    def _reconcile_later(self, ctx: Context, executor: Executor) -> None:
         """Schedule a reconciliation with the executor, in case the message just sent is lost."""
-        if not executor.in_doubt:
-            executor.in_doubt = True
-            ctx.set_timer(DOUBT_TIMER + executor.container_id, DOUBT_US)
+        if not executor.is_reconciling:
+            executor.is_reconciling = True
+            ctx.set_timer(RECONCILE_TIMER + executor.container_id, RECONCILE_US)
 
-    @timer(DOUBT_TIMER)
-    def on_doubt_timer(self, ctx: Context, name: str) -> None:
+    @timer(RECONCILE_TIMER)
+    def on_reconcile_timer(self, ctx: Context, name: str) -> None:
         """Reconcile with the executor: it registers again, and then receives the orders that it missed."""
         executor = self._workload.containers.get(ContainerId(name))
         if not isinstance(executor, Executor):
             return
-        executor.in_doubt = False
+        executor.is_reconciling = False
         silent = any(r.stream.state is TaskState.STAGING or r.kill_grace_ms is not None for r in executor.runs.values())
         if silent and executor.address and not executor.stopping:
             executor.send(ctx, ReconcileExecutor())
-            self._doubt(ctx, executor)
+            self._reconcile_later(ctx, executor)
 
     @timer(REGISTRATION_TIMER)
     def on_registration_timer(self, ctx: Context, name: str) -> None:
         executor = self._workload.containers.get(ContainerId(name))
         if isinstance(executor, Executor) and not executor.address and not executor.stopping:
-            self._destroy(ctx, executor, NOT_BACK if executor.registered else NOT_REGISTERED)
+            self._destroy(ctx, executor, NOT_REREGISTERED if executor.registered else NOT_REGISTERED)
 
-    # -- the executor speaks ----------------------------------------------------------------------------------------
+    # -- from the executor ------------------------------------------------------------------------------------------
 
     @handles(RegisterExecutor, sender=Sender.NEW_EXECUTOR)
     def on_register(self, ctx: Context, sender: Address, message: RegisterExecutor) -> None:
@@ -202,8 +236,8 @@ class Executors:
         ctx.cancel_timer(REGISTRATION_TIMER + executor.container_id)
         framework = self._workload.frameworks[executor.framework_id]
         executor.send(ctx, ExecutorRegistered(self._registration.agent_id, executor.info, framework.info))
-        for status in updates[:MAX_TAKEN]:
-            self._updates.take(ctx, executor, status)
+        for status in updates[:MAX_RESENT_UPDATES]:
+            self._handle_update(ctx, executor, status)
         has = frozenset(tasks)
         runs = list(executor.runs.values())
         lacking = [r.task for r in runs if r.stream.state is TaskState.STAGING and r.task.task_id not in has]
@@ -214,7 +248,7 @@ class Executors:
         if executor.must_stop:
             self.shut_down(ctx, executor)
 
-    def cut_off(self, ctx: Context, principal: Principal, claimed: ContainerId) -> bool:
+    def kill_if_impostor(self, ctx: Context, principal: Principal, claimed: ContainerId) -> bool:
         """Return whether `principal` is an executor that claims another's container. If so, disconnect and kill it."""
         kind, _, own = principal.partition(":")
         if kind != "executor" or own == claimed:
@@ -234,17 +268,67 @@ class Executors:
         ctx.warn("executor_not_admitted", sender=sender, principal=ctx.principal, container=container_id)
         text = f"principal '{ctx.principal}' may not speak for container '{container_id}'"
         ctx.send(sender, Refused("unauthorized", text, fatal=True, about="RegisterExecutor"))
-        self.cut_off(ctx, ctx.principal, container_id)
+        self.kill_if_impostor(ctx, ctx.principal, container_id)
         return None
 
     @handles(ExecutorUpdate, sender=Sender.EXECUTOR)
     def on_update(self, ctx: Context, executor: Executor, message: ExecutorUpdate) -> None:
-        self._updates.take(ctx, executor, message.status)
+        self._handle_update(ctx, executor, message.status)
+
+    def _handle_update(self, ctx: Context, executor: Executor, status: Status) -> None:
+        """Persist and forward an executor's update, then acknowledge it. Permanently rejected updates are acknowledged
+        too, or the executor would retry them forever."""
+        name = status.update_id
+        if not name or len(name) > MAX_UPDATE_NAME:
+            self._workload.counters.invalid_status_updates += 1
+            ctx.warn("update_without_name", executor=executor.info.executor_id, task=status.task_id)
+            return
+        run = executor.runs.get(status.task_id)
+        if status.state is TaskState.STAGING:
+            self._workload.counters.invalid_status_updates += 1
+            ctx.warn("executor_broke_rules", executor=executor.info.executor_id, task=status.task_id, state="STAGING")
+            self.shut_down(ctx, executor)
+            return
+        if run is not None and status.state in TELLABLE:
+            verdict = self._reports.streams.verdict(run.stream, status.state, name)
+            if verdict is UpdateVerdict.FULL:
+                return
+            if verdict is UpdateVerdict.NEW:
+                if not self._reports.streams.has_room_for(status):
+                    return
+                self._record_update(ctx, executor, run, status)
+            elif verdict is UpdateVerdict.TOO_LATE:
+                self._workload.counters.invalid_status_updates += 1
+                ctx.warn("update_ignored", task=status.task_id, state=status.state, newest_state=run.stream.state)
+        elif run is not None:
+            self._workload.counters.invalid_status_updates += 1
+            ctx.warn("update_ignored", task=status.task_id, state=status.state, newest_state=run.stream.state)
+        if executor.address:
+            executor.send(ctx, ExecutorAcknowledged(status.task_id, name))
+
+    def _record_update(self, ctx: Context, executor: Executor, run: TaskRun, reported: Status) -> None:
+        status = replace(
+            bounded(reported, ctx.now_us),
+            agent_id=self._registration.agent_id,
+            executor_id=executor.info.executor_id,
+            container_id=executor.container_id,
+            update_id=run.stream.next_update_id(),
+        )
+        if run.overdue and status.state in (TaskState.KILLED, TaskState.FINISHED):
+            status = replace(status, state=TaskState.FAILED, reason=Reason.MAX_COMPLETION_TIME_REACHED)
+        leaving = self._workload.frameworks[run.framework_id].leaving
+        if status.state in _ENDS:
+            if leaving:
+                self._reports.end(ctx, run, KILLED_QUEUED)
+            else:
+                self._reports.end_with_status(ctx, run, status, reported.update_id)
+        elif not leaving:
+            self._reports.record(ctx, run.stream, status, reported.update_id, run)
 
     def registered(self, ctx: Context, sender: Address, message: ExecutorUpdate | FromExecutor) -> Executor | None:
         """Return the executor that the message names, if it registered from `sender`."""
         executor = self._workload.executor(message.framework_id, message.executor_id)
-        if executor is not None and self.cut_off(ctx, ctx.principal, executor.container_id):
+        if executor is not None and self.kill_if_impostor(ctx, ctx.principal, executor.container_id):
             executor = None
         if executor is not None and sender == executor.address:
             return executor
@@ -276,7 +360,7 @@ class Executors:
         if not executor.stopping:
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
 
-    # -- the framework speaks ---------------------------------------------------------------------------------------
+    # -- from the framework -----------------------------------------------------------------------------------------
 
     @handles(ToExecutor, sender=Sender.ANYBODY)
     def on_to_executor(self, ctx: Context, sender: Address, message: ToExecutor) -> None:
@@ -308,7 +392,7 @@ class Executors:
         run.kill_grace_ms = grace_ms if run.kill_grace_ms is None else min(grace_ms, run.kill_grace_ms)
         if executor.address:
             executor.send(ctx, KillExecutorTask(run.task.task_id, grace_ms))
-            self._doubt(ctx, executor)
+            self._reconcile_later(ctx, executor)
 
     def shut_down_reliably(self, ctx: Context, executor: Executor) -> None:
         """Like `shut_down`, but a restarted agent repeats it."""
@@ -365,7 +449,7 @@ class Executors:
         framework = self._workload.frameworks[executor.framework_id]
         for run in list(executor.runs.values()):
             self._reports.end(ctx, run, executor.ending or outcome)
-        for name in (REGISTRATION_TIMER, SHUTDOWN_TIMER, DOUBT_TIMER, RESIZE_TIMER):
+        for name in (REGISTRATION_TIMER, SHUTDOWN_TIMER, RECONCILE_TIMER, RESIZE_TIMER):
             ctx.cancel_timer(name + executor.container_id)
         self._workload.shrinking.pop(executor.container_id, None)
         ctx.persist(executor.record_key, None)

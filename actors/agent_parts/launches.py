@@ -6,7 +6,7 @@ Source of the exit mapping: Mesos src/launcher/executor.cpp `reaped`; of the env
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 from msgspec.structs import replace
@@ -20,6 +20,18 @@ from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, Fr
 from ...protocol.ownership import TRUSTED
 from ...protocol.task_state import Reason, TaskState
 from ...protocol.validation.network import BRIDGE
+
+
+def volume_refusal(task: Task, principal: Principal, grants: Collection[str]) -> str | None:
+    """Return why a framework of `principal` may not mount the task's named volumes; None if it may. Each of `grants`
+    is `PRINCIPAL=VOLUME`."""
+    command = task.command if task.executor is None else task.executor.command
+    if command is not None and command.container is not None:
+        for volume in command.container.volumes:
+            if volume.name and (grant := f"{principal}={volume.name}") not in grants:
+                return f"volume: {volume.name!r} is not granted on this agent; start it with --docker-volumes {grant}"
+    return None
+
 
 CONTAINERIZER = local("containerizer")
 

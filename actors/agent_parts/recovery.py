@@ -25,19 +25,17 @@ from ...protocol.messages.values import OutputLimit
 from ...protocol.task_state import Reason, TaskState
 from ..actor import SECOND_US, Context
 from ..settings import AgentSettings
-from .ended_tasks import acknowledged_streams
 from .executors import Executors
 from .launches import CONTAINERIZER, TaskOutcome, absent_outcome
-from .sandbox_owners import OWNER_PREFIX
 from .status_updates import StatusUpdates
 from .tasks import Tasks
 from .update_streams import Stream
-from .workload import Executor, HostedFramework, TaskRun, Workload
+from .workload import OWNER_PREFIX, Executor, HostedFramework, TaskRun, Workload, acknowledged_streams
 
 RECOVER_TIMER = "recover"
 REPEAT_US = 5_000_000
 """Retry interval for the request to the containerizer."""
-MAX_WAITED = 2
+MAX_UNANSWERED = 2
 """After this many unanswered requests, the agent registers with its recorded state."""
 
 EXECUTOR_VANISHED = TaskOutcome(
@@ -65,12 +63,12 @@ class Recovery:
     @property
     def is_late(self) -> bool:
         """Whether recovery has taken so long that the agent registers without waiting for it."""
-        return self.running and self._asked > MAX_WAITED
+        return self.running and self._asked > MAX_UNANSWERED
 
     def may_be_queued(self, run: TaskRun) -> bool:
         """Whether only the containerizer can tell if this task has left its queue. A registration omits such tasks,
         because a new leader would count the resources of each."""
-        return self.running and run.task.queued and not _was_seen(run.stream)
+        return self.running and run.task.queued and not _has_started(run.stream)
 
     def load(self, ctx: Context, records: Mapping[str, Record]) -> None:
         """Rebuild frameworks, executors, tasks and streams from their records, then ask for their containers."""
@@ -138,7 +136,7 @@ class Recovery:
         executor = framework.executors.get(run.task.executor_id)
         if executor is not None and executor.container_id == run.container_id:
             run.executor = executor
-            executor.take(run)
+            executor.add_task(run)
 
     def _ask(self, ctx: Context) -> None:
         self._asked += 1
@@ -161,17 +159,17 @@ class Recovery:
         ctx.cancel_timer(RECOVER_TIMER)
         found = {container.container_id: container for container in message.containers}
         for container_id, entry in list(self._workload.containers.items()):
-            fate = found.get(container_id)
-            self._workload.set_pid(entry, 0 if fate is None else fate.pid)
+            recovered = found.get(container_id)
+            self._workload.set_pid(entry, 0 if recovered is None else recovered.pid)
             if isinstance(entry, Executor):
-                self._recover_executor(ctx, entry, fate)
-            elif fate is None:
-                self._reports.end(ctx, entry, absent_outcome(_was_seen(entry.stream)))
+                self._recover_executor(ctx, entry, recovered)
+            elif recovered is None:
+                self._reports.end(ctx, entry, absent_outcome(_has_started(entry.stream)))
                 self._tasks.kills.kill_group(ctx, entry.framework_id, entry.task.group)
-            elif fate.running:
+            elif recovered.running:
                 self._recover_running(ctx, entry)
             else:
-                self._tasks.on_exited(ctx, CONTAINERIZER, _exited(fate))
+                self._tasks.on_exited(ctx, CONTAINERIZER, _exited(recovered))
         for run in list(self._workload.runs()):
             if run.task.executor is not None and run.executor is None and not run.stream.terminal:
                 self._reports.end(ctx, run, EXECUTOR_VANISHED)
@@ -184,9 +182,9 @@ class Recovery:
         if run.stream.state is TaskState.KILLING:
             grace_ms = run.stream.kill_grace_ms
             self._tasks.kills.kill(ctx, run, max(0, run.task.kill_grace_ms) if grace_ms is None else grace_ms)
-        self._tasks.running(ctx, run)
+        self._tasks.report_running(ctx, run)
         if run.stream.running_since_us:
-            self._tasks.limit(ctx, run)
+            self._tasks.start_time_limit(ctx, run)
 
     def _return_timeout_ms(self, executor: Executor) -> int:
         timeout_ms = self._settings.executor_reregistration_timeout_ms
@@ -195,21 +193,21 @@ class Recovery:
         # A framework of Mesos' API. pymesos ignores MESOS_SUBSCRIPTION_BACKOFF_MAX, and pauses up to 15 s.
         return max(timeout_ms, self._settings.executor_registration_timeout_ms)
 
-    def _recover_executor(self, ctx: Context, executor: Executor, fate: RecoveredContainer | None) -> None:
-        if fate is None:
+    def _recover_executor(self, ctx: Context, executor: Executor, recovered: RecoveredContainer | None) -> None:
+        if recovered is None:
             for run in list(executor.runs.values()):
-                may_have_started = _was_seen(run.stream) or executor.container_id in self._before_reboot
+                may_have_started = _has_started(run.stream) or executor.container_id in self._before_reboot
                 self._reports.end(ctx, run, EXECUTOR_VANISHED if may_have_started else absent_outcome(started=False))
             self._executors.remove_terminated(ctx, executor, EXECUTOR_VANISHED)
-        elif fate.running:
+        elif recovered.running:
             executor.registered = True
             self._executors.resize(ctx, executor)
             for run in executor.runs.values():
-                self._tasks.limit(ctx, run)
+                self._tasks.start_time_limit(ctx, run)
             if not executor.address:
                 self._executors.await_registration(ctx, executor, self._return_timeout_ms(executor))
         else:
-            self._executors.on_exited(ctx, executor, _exited(fate))
+            self._executors.on_exited(ctx, executor, _exited(recovered))
 
 
 def _sandbox(container_id: ContainerId, entry: TaskRun | Executor) -> KnownSandbox:
@@ -219,17 +217,17 @@ def _sandbox(container_id: ContainerId, entry: TaskRun | Executor) -> KnownSandb
     return KnownSandbox(container_id, entry.framework_id, output, resources)
 
 
-def _was_seen(stream: Stream) -> bool:
+def _has_started(stream: Stream) -> bool:
     return stream.state is not TaskState.STAGING
 
 
-def _exited(fate: RecoveredContainer) -> ContainerExited:
+def _exited(recovered: RecoveredContainer) -> ContainerExited:
     return ContainerExited(
-        fate.container_id,
-        fate.exit_status,
-        fate.signal,
-        fate.killed,
-        fate.text,
-        fate.limitation,
-        fate.statistics,
+        recovered.container_id,
+        recovered.exit_status,
+        recovered.signal,
+        recovered.killed,
+        recovered.text,
+        recovered.limitation,
+        recovered.statistics,
     )

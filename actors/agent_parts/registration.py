@@ -39,16 +39,16 @@ PING_TIMER = "ping"
 
 
 UNKNOWN_TERM = Term(0)
-MAX_HELD_TASKS = 1_000
+MAX_QUEUED_TASKS = 1_000
 """Limit on tasks whose launch waits for a pending registration; further ones are refused."""
 US_PER_TASK = 100
 """Time allowed for the master to process each reported task before the registration is retried."""
 PART_BYTES = 1 << 20
 """The size of a RegistrationPart. Only one is in flight, so that a registration of any size fits the link's queue."""
-RECOVERY_PATIENCE = 8
+RECOVERY_TIMEOUT_FACTOR = 8
 """The timeout of a registration grows by this multiple of `Ping.recovery_ms`. A retry invalidates the reply to the
 previous attempt, so early retries multiply the work of a leader that is already behind."""
-NEW_AGENT_PATIENCE_US = 8_000_000
+NEW_AGENT_TIMEOUT_US = 8_000_000
 """The additional timeout of a new agent's repeated request to the leader. No ping has told that agent how large the
 cluster is, and a leader that has not replied at once is probably admitting thousands of others."""
 _MIN_PING_TIMEOUT_MS = 100
@@ -62,30 +62,30 @@ class Registration:
         self,
         settings: AgentSettings,
         streams: UpdateStreams,
-        describe: Callable[[Context, Registration], RegisterAgent],
-        left_behind: Callable[[], str] = str,
+        build_request: Callable[[Context, Registration], RegisterAgent],
+        abandoned_text: Callable[[], str] = str,
     ) -> None:
         self.identity = AgentIdentityRecord("")
         #: The newest term seen; orders of an older one are refused.
         self.term = Term(0)
         self.master = Address("")
         self.connected = False
-        self.seeking = False
+        self.is_searching = False
         self._settings = settings
         self._streams = streams
-        self._describe = describe
-        self._left_behind = left_behind
+        self._build_request = build_request
+        self._abandoned_text = abandoned_text
         self._search = LeaderSearch(settings.masters)
-        self._asked = False
+        self._has_sent_request = False
         #: Number of the latest RegisterAgent. The reported state must not change until the reply: see on_registered.
-        self._attempt = 0
+        self.attempt = 0
         self._backoff_us = _backoff_of(settings)
         self._ping_timeout_us = 0
         self._recovery_us = 0
-        #: Whether NEW_AGENT_PATIENCE_US applies to the latest request.
-        self._is_patient = False
+        #: Whether NEW_AGENT_TIMEOUT_US applies to the latest request.
+        self._has_new_agent_timeout = False
         #: (sender, order) of launches that wait for the registration reply
-        self._held: list[tuple[Address, RunTasks]] = []
+        self._queued_launches: list[tuple[Address, RunTasks]] = []
         #: The latest RegisterAgent, encoded, while it is sent in parts; and how much of it has been sent.
         self._encoded = b""
         self._sent_bytes = 0
@@ -96,11 +96,6 @@ class Registration:
     @property
     def agent_id(self) -> AgentId:
         return self.identity.agent_id
-
-    @property
-    def attempt(self) -> int:
-        """The number of the latest RegisterAgent."""
-        return self._attempt
 
     def load(self, ctx: Context, identity: AgentIdentityRecord | None) -> None:
         """Load the identity. Without a record, generate a registration id and persist it before it is sent."""
@@ -125,33 +120,33 @@ class Registration:
         self._streams.task_number = max(self._streams.task_number, getattr(order, "task_number", 0))
         return sender
 
-    def asked_master(self, ctx: Context, sender: Address, _message: Message) -> Address | None:
+    def candidate(self, ctx: Context, sender: Address, _message: Message) -> Address | None:
         """Return the sender if it is our master or may have received our registration request. Others are logged."""
-        if ctx.principal in TRUSTED and (self._asked or sender == self.master):
+        if ctx.principal in TRUSTED and (self._has_sent_request or sender == self.master):
             return sender
         ctx.warn("not_from_master", sender=sender, principal=ctx.principal, master=self.master)
         return None
 
-    def hold(self, ctx: Context, sender: Address, order: RunTasks) -> bool:
+    def queue_launch(self, ctx: Context, sender: Address, order: RunTasks) -> bool:
         """Queue a launch from the master that we are registering with. False for other senders, or a full queue.
 
         That master accepted an earlier registration attempt and has offered our resources. Nothing is launched before
         it replies to the latest attempt, because the tasks reported in that attempt must stay accurate.
         """
-        if self.connected or not self._asked or sender != self._search.current or order.term < self.term:
+        if self.connected or not self._has_sent_request or sender != self._search.current or order.term < self.term:
             return False
         if ctx.principal not in TRUSTED or not order.tasks:
             return False
-        if sum([len(held.tasks) for _, held in self._held]) + len(order.tasks) > MAX_HELD_TASKS:
+        if sum([len(held.tasks) for _, held in self._queued_launches]) + len(order.tasks) > MAX_QUEUED_TASKS:
             return False
-        self._held.append((sender, order))
+        self._queued_launches.append((sender, order))
         ctx.log("order_held", sender=sender, framework=order.framework_id, tasks=len(order.tasks))
         return True
 
-    def release(self, sender: Address, message: Registered) -> list[RunTasks]:
+    def confirmed_launches(self, sender: Address, message: Registered) -> list[RunTasks]:
         """Return the queued launches that the registration reply confirms, and discard the rest: the master may have
         dropped tasks that the registration did not list."""
-        held, self._held = self._held, []
+        held, self._queued_launches = self._queued_launches, []
         launched = frozenset(message.launched)
         orders = []
         for who, order in held:
@@ -162,37 +157,37 @@ class Registration:
                 orders.append(msgspec.structs.replace(order, tasks=tasks))
         return orders
 
-    def stale(self, ctx: Context, term: Term) -> bool:
+    def is_stale(self, ctx: Context, term: Term) -> bool:
         """Whether the message comes from a master with an older term than one seen before."""
         return term < self.term and ctx.principal in TRUSTED
 
-    def seek(self, ctx: Context, at_once: bool) -> None:
+    def find_leader(self, ctx: Context, at_once: bool) -> None:
         """Search for the leader, now or after a random delay that spreads out the cluster's agents."""
         self.connected = False
-        self.seeking = True
+        self.is_searching = True
         self._streams.pause()
-        self._asked = False
-        self._held.clear()
+        self._has_sent_request = False
+        self._queued_launches.clear()
         self._backoff_us.reset()
         ctx.cancel_timer(PING_TIMER)
         if at_once:
-            self._ask(ctx)
+            self._send_request(ctx)
         else:
             ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(max(self._backoff_us.wait, self._recovery_us) + 1))
 
-    def _ask(self, ctx: Context, term: Term = UNKNOWN_TERM) -> None:
+    def _send_request(self, ctx: Context, term: Term = UNKNOWN_TERM) -> None:
         """Send a registration to the current candidate, adopting `term` if it is newer. Older leaders are ignored from
         then on: the reported state must stay accurate until the candidate receives it, however late."""
-        self._asked = True
+        self._has_sent_request = True
         self.term = max(self.term, term)
-        self._is_patient = not self.agent_id and self._attempt != 0 and self._search.is_sure
+        self._has_new_agent_timeout = not self.agent_id and self.attempt != 0 and self._search.is_sure
         attempt = ctx.rng.getrandbits(53)
         # A new agent's requests without a term are all one attempt: a leader acts on at most one of them.
-        if self.term or self.agent_id or not self._attempt:
-            self._attempt = attempt
-        described = self._describe(ctx, self)
-        self._backoff_us.wait = max(self._backoff_us.wait, US_PER_TASK * len(described.tasks))
-        request = msgspec.structs.replace(described, attempt=self._attempt, term=self.term)
+        if self.term or self.agent_id or not self.attempt:
+            self.attempt = attempt
+        request = self._build_request(ctx, self)
+        self._backoff_us.wait = max(self._backoff_us.wait, US_PER_TASK * len(request.tasks))
+        request = msgspec.structs.replace(request, attempt=self.attempt, term=self.term)
         self._encoded, self._sent_bytes = msgspec.msgpack.encode(request), 0
         if len(self._encoded) > MAX_ORDER_BYTES:
             self._send_part(ctx)
@@ -200,39 +195,43 @@ class Registration:
             self._encoded = b""
             ctx.send(self._search.current, request)
         longest_us = self._backoff_us.next()
-        ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(longest_us // 2, longest_us + 1) + self._patience_us())
+        ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(longest_us // 2, longest_us + 1) + self._extra_timeout_us())
 
     def _send_part(self, ctx: Context) -> None:
         offset_bytes = self._sent_bytes
         self._sent_bytes += PART_BYTES
         data, is_last = self._encoded[offset_bytes : self._sent_bytes], self._sent_bytes >= len(self._encoded)
-        ctx.send(self._search.current, RegistrationPart(self._attempt, offset_bytes, data, is_last))
+        ctx.send(self._search.current, RegistrationPart(self.attempt, offset_bytes, data, is_last))
         if is_last:
             self._encoded = b""
 
     @handles(RegistrationPartReceived, sender=Sender.MASTER)
     def on_part_received(self, ctx: Context, _sender: Address, message: RegistrationPartReceived) -> None:
         """Send the next part, and start the timeout again. A repeated or stale reply is ignored."""
-        if self._asked and self._encoded and (message.attempt, message.size_bytes) == (self._attempt, self._sent_bytes):
+        if (
+            self._has_sent_request
+            and self._encoded
+            and (message.attempt, message.size_bytes) == (self.attempt, self._sent_bytes)
+        ):
             self._send_part(ctx)
-            self._wait_longer(ctx)
+            self._restart_timeout(ctx)
 
-    def _wait_longer(self, ctx: Context) -> None:
-        ctx.set_timer(REGISTER_TIMER, self._backoff_us.wait + self._patience_us())
+    def _restart_timeout(self, ctx: Context) -> None:
+        ctx.set_timer(REGISTER_TIMER, self._backoff_us.wait + self._extra_timeout_us())
 
-    def _patience_us(self) -> int:
+    def _extra_timeout_us(self) -> int:
         """Return the additional time for a reply in a large cluster."""
-        patience_us = NEW_AGENT_PATIENCE_US if self._is_patient else RECOVERY_PATIENCE * self._recovery_us
-        return min(patience_us, self._backoff_us.longest)
+        extra_us = NEW_AGENT_TIMEOUT_US if self._has_new_agent_timeout else RECOVERY_TIMEOUT_FACTOR * self._recovery_us
+        return min(extra_us, self._backoff_us.longest)
 
     @timer(REGISTER_TIMER)
     def on_register_timer(self, ctx: Context, _rest: str = "") -> None:
         """The registration timed out: try the next master, with a longer back-off."""
-        if self.connected or not self.seeking:
+        if self.connected or not self.is_searching:
             return
-        if self._asked:
+        if self._has_sent_request:
             self._search.advance()
-        self._ask(ctx)
+        self._send_request(ctx)
 
     def on_registered(self, ctx: Context, sender: Address, message: Registered) -> bool:
         """Adopt the assigned id, and persist it before anything depends on it. Returns False for an invalid reply.
@@ -241,10 +240,10 @@ class Registration:
         state in it. If a task's end were acknowledged and the task forgotten in between, the master would consider it
         running forever.
         """
-        if message.attempt != self._attempt:
+        if message.attempt != self.attempt:
             ctx.log("registered_late", sender=sender, term=message.term)
-            if self._asked and sender == self._search.current:
-                self._wait_longer(ctx)  # the master is slow, and the last attempt is in flight
+            if self._has_sent_request and sender == self._search.current:
+                self._restart_timeout(ctx)  # the master is slow, and the last attempt is in flight
             return False
         mine = self.identity
         if mine.agent_id and (mine.agent_id, mine.cluster_id) != (message.agent_id, message.cluster_id):
@@ -252,7 +251,7 @@ class Registration:
                 f"the master takes this agent for {message.agent_id} of cluster {message.cluster_id}, but its work "
                 f"directory belongs to {mine.agent_id} of cluster {mine.cluster_id}: use another work directory"
             )
-            self.give_up(ctx, text)
+            self.exit(ctx, text)
             return False
         if message.term < self.term or not message.agent_id:
             ctx.warn("registered_ignored", sender=sender, term=message.term, newest_term=self.term)
@@ -268,7 +267,7 @@ class Registration:
         known_number = self._streams.task_number if mine.term == message.term else 0  # a reply can be repeated
         self._streams.task_number = max(known_number, message.task_number)
         self._search.found()
-        self.connected, self.seeking, self._asked = True, False, False
+        self.connected, self.is_searching, self._has_sent_request = True, False, False
         self._ping_timeout_us = max(message.ping_timeout_ms, _MIN_PING_TIMEOUT_MS) * 1_000
         ctx.cancel_timer(REGISTER_TIMER)
         ctx.set_timer(PING_TIMER, self._ping_timeout_us)
@@ -280,19 +279,19 @@ class Registration:
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Follow a redirect to the leader, exit if the refusal is permanent, or else retry later."""
         if message.fatal or message.reason == "unauthorized":
-            self.give_up(ctx, message.text or message.reason)
+            self.exit(ctx, message.text or message.reason)
         elif message.reason == OTHER_TERM:
             self._on_other_term(ctx, sender, message.term)
         elif message.reason in ASK_ELSEWHERE:
             if self.connected:
-                self.seek(ctx, at_once=False)
-            if self._asks(message.leader, message.term):
+                self.find_leader(ctx, at_once=False)
+            if self._is_registering_with(message.leader, message.term):
                 return  # already searching: the previous master refuses each of our messages
             outdated = 0 < message.term < self.term
-            if self.seeking and not outdated and self._search.follow(message.leader):
+            if self.is_searching and not outdated and self._search.follow(message.leader):
                 self._backoff_us.reset()
-                self._ask(ctx, message.term)
-            elif self.seeking:
+                self._send_request(ctx, message.term)
+            elif self.is_searching:
                 self._backoff_us.reset()
                 ctx.set_timer(REGISTER_TIMER, self._search.retry_us(ctx.rng))
         else:
@@ -301,11 +300,11 @@ class Registration:
     def _on_other_term(self, ctx: Context, sender: Address, term: Term) -> None:
         """The candidate leads in a different term than we assumed. Unlike a redirect, this reply cannot be skipped: the
         leader is reachable at this address, whichever address it advertises."""
-        if self.connected or not self._asked:
+        if self.connected or not self._has_sent_request:
             return  # a reply to an old request
         if term > self.term:
             self._search.current = sender
-            self._ask(ctx, term)
+            self._send_request(ctx, term)
         elif term < self.term:
             text = "it leads in an older term than this agent has heard of: another one leads, or its disk was put back"
             ctx.warn("master_of_the_past", sender=sender, term=term, newest_term=self.term, text=text)
@@ -324,23 +323,27 @@ class Registration:
             self._recovery_us = min(max(0, message.recovery_ms) * 1_000, self._backoff_us.longest)
             ctx.set_timer(PING_TIMER, self._ping_timeout_us)
             if ctx.sometimes("agent-registers-again"):
-                self.seek(ctx, at_once=True)
-        elif not message.connected and (self.connected or self.seeking) and not self._asks(sender, message.term):
+                self.find_leader(ctx, at_once=True)
+        elif (
+            not message.connected
+            and (self.connected or self.is_searching)
+            and not self._is_registering_with(sender, message.term)
+        ):
             if self.connected:
-                self.seek(ctx, at_once=False)
+                self.find_leader(ctx, at_once=False)
             if self._search.follow(sender):
-                self._ask(ctx, message.term)
+                self._send_request(ctx, message.term)
 
-    def _asks(self, leader: Address, term: Term) -> bool:
+    def _is_registering_with(self, leader: Address, term: Term) -> bool:
         """Whether we are already registering with `leader`, for `term` or a newer one."""
-        return self._asked and self._search.current == leader and term <= self.term
+        return self._has_sent_request and self._search.current == leader and term <= self.term
 
     @timer(PING_TIMER)
     def on_ping_timer(self, ctx: Context, _rest: str = "") -> None:
         """The master has been silent for too long: look for the leader again."""
         if self.connected:
             ctx.warn("master_silent", master=self.master)
-            self.seek(ctx, at_once=True)
+            self.find_leader(ctx, at_once=True)
 
     def on_link_lost(self, ctx: Context, node: Node) -> None:
         """Register again if the link to the master broke or the master restarted. If the link was to the current
@@ -349,28 +352,28 @@ class Registration:
             ctx.warn("master_lost", master=self.master)
             self._search.lost()
             self._search.advance()
-            self.seek(ctx, at_once=False)
-        elif self._asked and node == node_of(self._search.current):
+            self.find_leader(ctx, at_once=False)
+        elif self._has_sent_request and node == node_of(self._search.current):
             self._search.lost()
-            self._held.clear()  # later orders may have been lost
+            self._queued_launches.clear()  # later orders may have been lost
             if self._recovery_us:  # no reply will come, so the long timeout no longer applies
                 ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(self._recovery_us + 1))
-            elif self._is_patient:
+            elif self._has_new_agent_timeout:
                 ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(self._backoff_us.wait + 1))
 
-    def leave(self, ctx: Context) -> None:
+    def disconnect(self, ctx: Context) -> None:
         """Disconnect, and accept no more orders from any master."""
-        self.connected = self.seeking = self._asked = False
-        self._held.clear()
+        self.connected = self.is_searching = self._has_sent_request = False
+        self._queued_launches.clear()
         self.master = Address("")
         self._streams.pause()
         ctx.cancel_timer(REGISTER_TIMER)
         ctx.cancel_timer(PING_TIMER)
 
-    def give_up(self, ctx: Context, text: str) -> None:
+    def exit(self, ctx: Context, text: str) -> None:
         """The agent was rejected permanently: report why and end the process."""
-        self.leave(ctx)
-        if left := self._left_behind():
+        self.disconnect(ctx)
+        if left := self._abandoned_text():
             text = f"{text}. {left}"
         ctx.warn("agent_refused", text=text)
         ctx.stop(text)

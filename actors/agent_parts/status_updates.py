@@ -28,7 +28,7 @@ from ..task_history import with_killer
 from .check_results import is_healthy, with_checks
 from .launches import CONTAINERIZER, TaskOutcome, run_id
 from .registration import Registration
-from .update_streams import Stream, UpdateStreams
+from .update_streams import Stream, TaskKey, UpdateStreams
 from .workload import HostedFramework, TaskRun, Workload
 
 CHECKS = local("checks")
@@ -50,7 +50,7 @@ SAVE_AFTER_US = 500_000
 BATCH_US = 25_000
 """Maximum delay of RUNNING and FINISHED of a task that has others queued behind it."""
 
-MAX_UNHEARD = 1_000
+MAX_UNREPORTED_ENDS = 1_000
 """Limit on ended tasks of removed frameworks that wait for a master. The next master gets older ones on request."""
 
 MAX_STREAMS_PER_TASK = 2
@@ -73,15 +73,15 @@ class StatusUpdates:
         self._registration = registration
         self._workload = workload
         self._max_streams = settings.max_tasks * MAX_STREAMS_PER_TASK
-        self._armed_us: int | None = None
-        self._saving = False
+        self._retry_due_us: int | None = None
+        self._is_save_scheduled = False
         #: updates that wait for the batch timer; any other update is sent after them
         self._batch: list[tuple[Stream, Update]] = []
         self._to_forget: list[ContainerId] = []
         #: ended tasks of removed frameworks, not yet reported to any master
-        self._unheard: deque[TaskReport] = deque(maxlen=MAX_UNHEARD)
+        self._unreported_ends: deque[TaskReport] = deque(maxlen=MAX_UNREPORTED_ENDS)
         #: reports of such tasks since the agent last registered
-        self.unasked = 0
+        self.sent_end_reports = 0
         self._has_registered = False
         self.streams = streams
         self.extensions = extensions
@@ -159,7 +159,7 @@ class StatusUpdates:
             if self._batch:
                 self.on_batch_timer(ctx)
             ctx.send(self._registration.master, update)
-            self._arm(ctx)
+            self._set_retry_timer(ctx)
 
     def _add_to_batch(self, ctx: Context, stream: Stream, update: Update) -> None:
         """An end is persisted now, together with its usage. RUNNING is persisted only with the end or the batch."""
@@ -190,29 +190,29 @@ class StatusUpdates:
         for container_id in self._to_forget:
             ctx.send(CONTAINERIZER, ForgetContainer(container_id))
         self._to_forget.clear()
-        self._arm(ctx)
+        self._set_retry_timer(ctx)
 
     def end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Record that a task has fully terminated, and notify its framework unless that was removed."""
-        self._ended(ctx, run)
+        self._release(ctx, run)
         framework = self._workload.frameworks[run.framework_id]
         if framework.leaving:
             left_us = framework.left_us or ctx.now_us
             text = "Framework has been removed"
-            self.streams.end_unheard(run.stream, TaskState.KILLED, left_us, Reason.FRAMEWORK_REMOVED, text)
+            self.streams.end_without_update(run.stream, TaskState.KILLED, left_us, Reason.FRAMEWORK_REMOVED, text)
             self.extensions.emit("task_updated", ctx, run, outcome)
-            self._forget_unheard(ctx, framework, run)
+            self._forget_and_report(ctx, framework, run)
         else:
             self._send_outcome(ctx, run, outcome)
 
-    def end_as_told(self, ctx: Context, run: TaskRun, status: Status, name: str) -> None:
+    def end_with_status(self, ctx: Context, run: TaskRun, status: Status, name: str) -> None:
         """Like `end`, with the status that the task's executor reported."""
-        self._ended(ctx, run)
+        self._release(ctx, run)
         self.record(ctx, run.stream, status, name, run)
 
-    def _ended(self, ctx: Context, run: TaskRun) -> None:
+    def _release(self, ctx: Context, run: TaskRun) -> None:
         if run.executor is not None:
-            run.executor.let_go(run.task.task_id)
+            run.executor.remove_task(run.task.task_id)
             if run.executor.container_id not in self._workload.shrinking:
                 self._workload.shrinking[run.executor.container_id] = run.executor
                 ctx.set_timer(RESIZE_TIMER + run.executor.container_id, SHRINK_AFTER_US)
@@ -241,20 +241,22 @@ class StatusUpdates:
             ctx.persist(gone, None)
         self.forget_if_empty(ctx, framework)
 
-    def _forget_unheard(self, ctx: Context, framework: HostedFramework, run: TaskRun) -> None:
+    def _forget_and_report(self, ctx: Context, framework: HostedFramework, run: TaskRun) -> None:
         """Like `forget`, for a task whose framework was removed before it learned of the end. The master may know of
         the task only through this report; if the report is lost, the next Pong makes the master request it."""
         self.forget(ctx, framework, run)
         if run.stream.ended is not None:
-            self._unheard.append(run.stream.ended)
+            self._unreported_ends.append(run.stream.ended)
             if self._registration.connected:
-                self._tell_unheard(ctx)
+                self._report_ends(ctx)
 
-    def _tell_unheard(self, ctx: Context) -> None:
-        while self._unheard:
-            task = self._unheard.popleft()
-            self.unasked += 1
-            told = RecalledTasks(self._registration.agent_id, (task,), 0, ctx.now_us, unasked=True, number=self.unasked)
+    def _report_ends(self, ctx: Context) -> None:
+        while self._unreported_ends:
+            task = self._unreported_ends.popleft()
+            self.sent_end_reports += 1
+            told = RecalledTasks(
+                self._registration.agent_id, (task,), 0, ctx.now_us, unasked=True, number=self.sent_end_reports
+            )
             ctx.send(self._registration.master, told)
 
     def _forget_stream(self, ctx: Context, stream: Stream) -> None:
@@ -273,46 +275,30 @@ class StatusUpdates:
         for stream in [s for s in self.streams.streams.values() if s.framework_id == framework_id]:
             run = framework.runs.get(stream.task_id) if framework is not None else None
             if framework is not None and run is not None and stream.terminal:
-                self._forget_unheard(ctx, framework, run)
+                self._forget_and_report(ctx, framework, run)
             else:
                 self._forget_stream(ctx, stream)
 
-    def drop(
-        self,
-        ctx: Context,
-        framework_id: FrameworkId,
-        task_id: TaskId,
-        reason: Reason,
-        text: str,
-        state: TaskState = TaskState.DROPPED,
-    ) -> None:
+    def drop(self, ctx: Context, key: TaskKey, reason: Reason, text: str, state: TaskState = TaskState.DROPPED) -> None:
         """Report reliably that this agent does not have the task. Only the update is persisted."""
-        if (framework_id, task_id) in self.streams.streams:
+        if key in self.streams.streams:
             return
         if len(self.streams.streams) >= self._max_streams:
-            self.drop_once(ctx, self._registration.master, framework_id, task_id, reason, text, state)
+            self.drop_once(ctx, self._registration.master, key, reason, text, state)
             return
-        name = run_id(task_id, ctx.rng.getrandbits(48))
-        stream = self.streams.open(framework_id, task_id, name)
-        status = self._dropped(ctx, task_id, reason, text, state)
-        status = replace(status, update_id=stream.next_update_id())
-        self.record(ctx, stream, status)
+        stream = self.streams.open(*key, run_id(key[1], ctx.rng.getrandbits(48)))
+        status = self._drop_status(ctx, stream.task_id, reason, text, state)
+        self.record(ctx, stream, replace(status, update_id=stream.next_update_id()))
 
     def drop_once(
-        self,
-        ctx: Context,
-        to: Address,
-        framework_id: FrameworkId,
-        task_id: TaskId,
-        reason: Reason,
-        text: str,
-        state: TaskState = TaskState.DROPPED,
+        self, ctx: Context, to: Address, key: TaskKey, reason: Reason, text: str, state: TaskState = TaskState.DROPPED
     ) -> None:
         """Report a drop once, without an update id. If it is lost, re-registration or reconciliation reports it."""
-        status = self._dropped(ctx, task_id, reason, text, state)
+        framework_id, task_id = key
+        status = self._drop_status(ctx, task_id, reason, text, state)
         ctx.send(to, Update(framework_id, status, state.value, task_number=self.streams.task_number))
 
-    def _dropped(self, ctx: Context, task_id: TaskId, reason: Reason, text: str, state: TaskState) -> Status:
+    def _drop_status(self, ctx: Context, task_id: TaskId, reason: Reason, text: str, state: TaskState) -> Status:
         agent_id = self._registration.agent_id
         return Status(task_id, state, Source.AGENT, reason, text[:MAX_REASON_CHARS], agent_id, timestamp_us=ctx.now_us)
 
@@ -340,8 +326,8 @@ class StatusUpdates:
             else:
                 self._forget_stream(ctx, stream)
             return
-        if not self._saving:
-            self._saving = True
+        if not self._is_save_scheduled:
+            self._is_save_scheduled = True
             ctx.set_timer(SAVE_TIMER, SAVE_AFTER_US)
         if updates:
             self._send(ctx, updates)
@@ -354,24 +340,26 @@ class StatusUpdates:
 
     @timer(SAVE_TIMER)
     def on_save_timer(self, ctx: Context, _rest: str = "") -> None:
-        self._saving = False
+        self._is_save_scheduled = False
         for stream in list(self.streams.unsaved.values()):
             ctx.persist(stream.record_key, self.streams.save(stream))
 
     @timer(UPDATES_TIMER)
     def on_updates_timer(self, ctx: Context, _rest: str = "") -> None:
-        self._armed_us = None
+        self._retry_due_us = None
         self._send(ctx, self.streams.repeat(ctx.now_us))
 
     def resume(self, ctx: Context) -> None:
         """Send all unacknowledged updates after the agent has registered."""
         self._send(ctx, self.streams.resume(ctx.now_us))
-        self.unasked, self._has_registered = 0, True
-        self._tell_unheard(ctx)
+        self.sent_end_reports, self._has_registered = 0, True
+        self._report_ends(ctx)
 
     def sent_reports(self) -> int:
         """Return the value of `RegisterAgent.reports`. A restart or a full queue may have dropped unsent reports."""
-        return self.unasked if self._has_registered and len(self._unheard) < MAX_UNHEARD else -1
+        return (
+            self.sent_end_reports if self._has_registered and len(self._unreported_ends) < MAX_UNREPORTED_ENDS else -1
+        )
 
     def _send(self, ctx: Context, updates: list[Update]) -> None:
         if self._batch:
@@ -380,11 +368,11 @@ class StatusUpdates:
             ctx.send(self._registration.master, update)
             if ctx.sometimes("update-sent-twice"):
                 ctx.send(self._registration.master, update)
-        self._arm(ctx)
+        self._set_retry_timer(ctx)
 
-    def _arm(self, ctx: Context) -> None:
+    def _set_retry_timer(self, ctx: Context) -> None:
         """Set the retry timer, which all streams share, no later than the earliest deadline."""
         due_us = self.streams.next_due_us()
-        if due_us is not None and (self._armed_us is None or due_us < self._armed_us):
-            self._armed_us = due_us
+        if due_us is not None and (self._retry_due_us is None or due_us < self._retry_due_us):
+            self._retry_due_us = due_us
             ctx.set_timer(UPDATES_TIMER, max(0, due_us - ctx.now_us))

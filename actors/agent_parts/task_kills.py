@@ -1,27 +1,50 @@
 """Kills on an agent: of a task, of the rest of its group, and of all that a removed framework runs.
 
+The tasks of a group share their fate, as in Mesos' default executor; sidecars are as in Kubernetes.
+
+A shutdown delay is the pause between a task's KILLING update and its first signal (Nomad: shutdown_delay). The update
+removes the task from its service's endpoints, and proxies stop using the task during the pause. The deadline is not
+persisted: a restarted agent finds the task KILLING and waits again, because the update may not have left yet.
+
 Source: Mesos src/slave/slave.cpp `killTask`, `shutdownExecutor`, `shutdownFramework`.
 """
 
 from __future__ import annotations
 
-from ...protocol.ids import Address, FrameworkId, TaskId
+from collections.abc import Collection
+
+from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
-from ...protocol.messages.containers import (
-    KillContainer,
-)
+from ...protocol.messages.containers import KillContainer
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
+from ..composition import timer
 from .executors import Executors
-from .group_fate import members_to_kill
-from .launches import (
-    CONTAINERIZER,
-)
-from .shutdown_delays import ShutdownDelays
+from .launches import CONTAINERIZER, TaskOutcome
 from .status_updates import StatusUpdates
 from .task_queues import TaskQueues
 from .workload import TaskRun, Workload
+
+DELAY_TIMER = "shutdown-delay:"
+"""Timer prefix, followed by the container id."""
+
+
+def members_to_kill(members: Collection[TaskRun], has_failed: bool) -> list[TaskRun]:
+    """Return the members to kill after one has ended. Sidecars serve the other tasks until the last has ended."""
+    live = [run for run in members if not run.stream.terminal and run.executor is None]
+    main = [run for run in live if not run.task.sidecar]
+    if main and not has_failed:
+        return []
+    return [run for run in main or live if run.stream.state is not TaskState.KILLING]
+
+
+def sidecar_failure(run: TaskRun, outcome: TaskOutcome) -> str:
+    """Return the text with which the group's other tasks fail; empty unless a sidecar has ended by its own fault."""
+    why = "" if run.stream.checks is None else run.stream.checks.fatal_failure
+    if outcome.state is TaskState.FAILED and outcome.reason is not Reason.EXIT_STATUS_UNKNOWN:
+        why = outcome.message
+    return f"Its sidecar {run.task.task_id} has failed: {why}" if why and run.task.sidecar else ""
 
 
 class TaskKills:
@@ -32,15 +55,16 @@ class TaskKills:
         self._executors = executors
         self._workload = workload
         self._queues = queues
-        self.delays = ShutdownDelays(workload)
+        #: Container whose shutdown delay runs -> the shortest grace period requested so far.
+        self._grace_ms: dict[ContainerId, int] = {}
 
     @handles(KillTask, sender=Sender.LEADER)
     def on_kill(self, ctx: Context, sender: Address, message: KillTask) -> None:
-        self._end_by_order(ctx, sender, message)
+        self._kill_task(ctx, sender, message)
         if message.killed_by:
             ctx.send(sender, KillTaken(message.framework_id, message.task_id))
 
-    def _end_by_order(self, ctx: Context, sender: Address, message: KillTask) -> None:
+    def _kill_task(self, ctx: Context, sender: Address, message: KillTask) -> None:
         """Kill a task. A repeat can only shorten the grace period, which the containerizer and executor enforce."""
         run = self._workload.run(message.framework_id, message.task_id)
         if run is None:
@@ -49,7 +73,7 @@ class TaskKills:
             if (message.framework_id, message.task_id) not in self._reports.streams.streams:
                 text = "The agent does not know this task"
                 self._reports.drop_once(
-                    ctx, sender, message.framework_id, message.task_id, Reason.EXECUTOR_TERMINATED, text
+                    ctx, sender, (message.framework_id, message.task_id), Reason.EXECUTOR_TERMINATED, text
                 )
             return
         if run.stream.terminal:
@@ -72,7 +96,25 @@ class TaskKills:
         elif run.owes_delay and run.stream.state is TaskState.KILLING and run.stream.kill_grace_ms != earlier_ms:
             # During the delay, the launcher does not know the grace period yet.
             ctx.persist(run.stream.record_key, self._reports.streams.save(run.stream))
-        if not self.delays.postpone(ctx, run, grace_ms):
+        if not self._postpone(ctx, run, grace_ms):
+            ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
+
+    def _postpone(self, ctx: Context, run: TaskRun, grace_ms: int) -> bool:
+        """Schedule the kill for the end of the task's delay. Returns False if the caller must signal the task now."""
+        if not run.owes_delay or not run.stream.running_since_us:
+            return False
+        if run.container_id not in self._grace_ms:
+            ctx.set_timer(DELAY_TIMER + run.container_id, run.task.shutdown_delay_ms * 1_000)
+        self._grace_ms[run.container_id] = min(grace_ms, self._grace_ms.get(run.container_id, grace_ms))
+        return True
+
+    @timer(DELAY_TIMER)
+    def on_delay_over(self, ctx: Context, name: str) -> None:
+        """Signal the task, unless the task has ended meanwhile."""
+        grace_ms = self._grace_ms.pop(ContainerId(name))
+        run = self._workload.containers.get(ContainerId(name))
+        if isinstance(run, TaskRun):
+            run.owes_delay = False
             ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
 
     def kill_group(

@@ -138,7 +138,7 @@ class TaskQueues:
             self._report(ctx, framework_id, task_id, "its resources are needed")
             return True
         text = "Killed while it was queued"
-        self._reports.drop(ctx, framework_id, task_id, Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
+        self._reports.drop(ctx, (framework_id, task_id), Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
         return True
 
     @timer(TIMER)
@@ -163,7 +163,7 @@ class TaskQueues:
 
     def _report(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId, why: str) -> None:
         text = f"The queued task was not started, because {why}; launch it again"
-        self._reports.drop(ctx, framework_id, task_id, DROP_REASON, text)
+        self._reports.drop(ctx, (framework_id, task_id), DROP_REASON, text)
 
     def _remove(self, ctx: Context, queue: Queue) -> None:
         framework_id = queue.order.framework_id

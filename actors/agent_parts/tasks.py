@@ -28,10 +28,7 @@ from ..actor import Context, handles
 from ..composition import timer
 from ..reservations.agent_resources import AgentResources
 from ..settings import AgentSettings
-from .container_sizes import size_of, with_size
-from .docker_volumes import volume_refusal
 from .executors import Executors
-from .group_fate import sidecar_failure
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -41,14 +38,15 @@ from .launches import (
     failure_outcome,
     run_id,
     task_error,
+    volume_refusal,
     with_access,
     with_mesos_environment,
 )
 from .registration import Registration
 from .status_updates import COMPLETION_TIMER, StatusUpdates
-from .task_kills import TaskKills
+from .task_kills import TaskKills, sidecar_failure
 from .task_queues import TaskQueues
-from .workload import Executor, HostedFramework, TaskRun, Workload
+from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
 
 NO_LIMITS_HERE = (
     "The task has limits, and this agent keeps none (it was started with --isolation process): launch it without "
@@ -81,10 +79,6 @@ class Tasks:
         self._resources = resources
         self._settings = settings
         self._max_tasks = settings.max_tasks
-        self._keeps_limits = settings.isolation != "process"
-        self._pids_limit = settings.container_pids_limit
-        self._docker_volumes = settings.docker_volumes
-        self._http_endpoint = settings.http_endpoint
         self._registration = registration
         self._reports = reports
         self._executors = executors
@@ -108,8 +102,8 @@ class Tasks:
             ctx.warn("bad_framework_id", framework=framework_id)
             return
         master = self._registration.master
-        framework = self._framework(ctx, message)
-        for_executors: dict[ContainerId, tuple[Executor, list[Task]]] = {}
+        framework = self._update_framework(ctx, message)
+        for_executors: dict[Executor, list[Task]] = {}
         streams, access = self._reports.streams.streams, self._workload.access
         version = message.resource_version
         has_operations = bool(version or self._resources.record.version)
@@ -119,43 +113,41 @@ class Tasks:
             key = (framework_id, task.task_id)
             if key in streams or task.task_id in framework.runs or key in self._queues.waiting:
                 continue
-            problem = task_error(task) or volume_refusal(task, framework.info.principal, self._docker_volumes)
+            problem = task_error(task) or volume_refusal(task, framework.info.principal, self._settings.docker_volumes)
             if problem is not None:
-                self._reports.drop_once(
-                    ctx, master, framework_id, task.task_id, Reason.TASK_INVALID, problem, TaskState.ERROR
-                )
-            elif first != task.task_id and (why := self._lack_of_room(framework)):
-                self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
+                self._reports.drop_once(ctx, master, key, Reason.TASK_INVALID, problem, TaskState.ERROR)
+            elif first != task.task_id and (why := self._capacity_error(framework)):
+                self._reports.drop(ctx, key, Reason.AGENT_FULL, why)
             elif first != task.task_id:
                 self._queues.add(ctx, message, first, task)
             elif access.enforced and (
-                problem := access.launch_error(framework.info, message.role, task, self._pids_limit)
+                problem := access.launch_error(framework.info, message.role, task, self._settings.container_pids_limit)
             ):
                 # Not ERROR: the leader has allowed it, so a table is about to change, or another agent may take it.
-                self._reports.drop_once(ctx, master, framework_id, task.task_id, Reason.TASK_UNAUTHORIZED, problem)
+                self._reports.drop_once(ctx, master, key, Reason.TASK_UNAUTHORIZED, problem)
             elif framework.leaving:
                 text = "The framework was removed and what it ran is being ended"
-                self._reports.drop_once(ctx, master, framework_id, task.task_id, Reason.FRAMEWORK_REMOVED, text)
-            elif why := self._lack_of_room(framework):
-                self._reports.drop(ctx, framework_id, task.task_id, Reason.AGENT_FULL, why)
-            elif not self._keeps_limits and _has_limits(task):
-                self._reports.drop(ctx, framework_id, task.task_id, Reason.TASK_INVALID, NO_LIMITS_HERE)
+                self._reports.drop_once(ctx, master, key, Reason.FRAMEWORK_REMOVED, text)
+            elif why := self._capacity_error(framework):
+                self._reports.drop(ctx, key, Reason.AGENT_FULL, why)
+            elif self._settings.isolation == "process" and _has_limits(task):
+                self._reports.drop(ctx, key, Reason.TASK_INVALID, NO_LIMITS_HERE)
             elif has_operations and (problem := self._resources.refusal(task, version, framework)):
-                self._reports.drop(ctx, framework_id, task.task_id, Reason.CONTAINER_LAUNCH_FAILED, problem)
+                self._reports.drop(ctx, key, Reason.CONTAINER_LAUNCH_FAILED, problem)
             elif task.command is not None:
                 self._launch(ctx, framework, message, task, recorded)
-            else:
-                self._assign(ctx, framework, message, task, for_executors)
+            elif executor := self._add_to_executor(ctx, framework, message, task):
+                for_executors.setdefault(executor, []).append(task)
         if framework.groups:
             for task in message.tasks:
                 if task.group and task.task_id not in framework.runs:
                     self.kills.kill_group(ctx, framework_id, task.group)
-        for executor, tasks in for_executors.values():
+        for executor, tasks in for_executors.items():
             self._executors.resize(ctx, executor)
             self._executors.deliver(ctx, executor, tasks)
         self._reports.forget_if_empty(ctx, framework)
 
-    def _lack_of_room(self, framework: HostedFramework) -> str:
+    def _capacity_error(self, framework: HostedFramework) -> str:
         """Why the agent cannot keep another task of this framework; empty if it can."""
         workload, principal, most = self._workload, framework.info.principal, self._max_tasks
         count, is_shared = workload.run_count + len(self._queues.waiting), workload.access.enforced
@@ -165,7 +157,7 @@ class Tasks:
             return f"The agent holds {MAX_TASK_BYTES >> 20} MiB of tasks already; acknowledge the ends of yours"
         return ""
 
-    def _framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
+    def _update_framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
         """The framework, with its newest info."""
         framework = self._workload.frameworks.get(message.framework_id)
         if framework is None:
@@ -202,8 +194,8 @@ class Tasks:
             launch = self._resources.bind(launch)
         if task.group or command.uris or command.container:
             launch = replace(launch, group_container=run.group_container, principal=framework.info.principal)
-        if self._http_endpoint and framework.info.capabilities is not None:
-            launch = with_mesos_environment(launch, self._http_endpoint, task.task_id, role, task.kill_grace_ms)
+        if (endpoint := self._settings.http_endpoint) and framework.info.capabilities is not None:
+            launch = with_mesos_environment(launch, endpoint, task.task_id, role, task.kill_grace_ms)
         if command.secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
             owner = framework.info.principal
             launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
@@ -211,33 +203,28 @@ class Tasks:
             launch = with_access(launch, self._workload.access, owner, order.secrets)
         (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
 
-    def _assign(
-        self,
-        ctx: Context,
-        framework: HostedFramework,
-        order: RunTasks,
-        task: Task,
-        for_executors: dict[ContainerId, tuple[Executor, list[Task]]],
-    ) -> None:
-        """Add a task to the batch for its custom executor."""
+    def _add_to_executor(
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task
+    ) -> Executor | None:
+        """Add a task to its custom executor, and return that; None if the task is dropped instead."""
         assert task.executor is not None
         executor = self._executors.find_or_launch(ctx, framework, order, task.executor)
         if isinstance(executor, str):
             known = framework.executors.get(task.executor.executor_id)
             stopping = known is not None and known.stopping
             reason = Reason.EXECUTOR_TERMINATED if stopping else Reason.AGENT_FULL
-            self._reports.drop(ctx, framework.framework_id, task.task_id, reason, executor)
-            return
+            self._reports.drop(ctx, (framework.framework_id, task.task_id), reason, executor)
+            return None
         name = run_id(task.task_id, ctx.rng.getrandbits(48))
         stream = self._reports.streams.open(framework.framework_id, task.task_id, name, ctx.now_us)
         run = TaskRun(framework.framework_id, order.role, task, executor.container_id, stream)
         run.executor = executor
-        executor.take(run)
+        executor.add_task(run)
         self._workload.add_run(framework, run)
         self._reports.extensions.emit("task_launched", ctx, run, order)
         ctx.persist(run.record_key, run.record())
-        self.limit(ctx, run)
-        for_executors.setdefault(executor.container_id, (executor, []))[1].append(task)
+        self.start_time_limit(ctx, run)
+        return executor
 
     def refuse(self, ctx: Context, sender: Address, message: RunTasks, reason: Reason, text: str = "") -> None:
         """Reject a master's tasks, because it is not our current master or for the reason in `text`."""
@@ -245,7 +232,7 @@ class Tasks:
         for task in message.tasks:
             key = (message.framework_id, task.task_id)
             if key not in self._reports.streams.streams and key not in self._queues.waiting:
-                self._reports.drop_once(ctx, sender, message.framework_id, task.task_id, reason, text)
+                self._reports.drop_once(ctx, sender, key, reason, text)
 
     # -- running ----------------------------------------------------------------------------------------------------
 
@@ -262,20 +249,20 @@ class Tasks:
             self._workload.counters.task_fetches_succeeded += 1
         self._workload.set_pid(run, message.pid)
         if isinstance(run, TaskRun):
-            self.running(ctx, run)
+            self.report_running(ctx, run)
 
-    def running(self, ctx: Context, run: TaskRun) -> None:
+    def report_running(self, ctx: Context, run: TaskRun) -> None:
         """Report RUNNING, unless it was already reported or the task is being killed."""
         if run.stream.state is TaskState.STAGING and run.kill_grace_ms is None:
             if run.task.has_checks:
                 run.stream.checks = CheckState()
             self._reports.send_state(ctx, run, TaskState.RUNNING)
-            self.limit(ctx, run)
+            self.start_time_limit(ctx, run)
         if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
             for listener in self.check_listeners:
                 listener(ctx, run)
 
-    def limit(self, ctx: Context, run: TaskRun) -> None:
+    def start_time_limit(self, ctx: Context, run: TaskRun) -> None:
         """Start the task's `max_completion_ms` timer, or resume it after a restart."""
         limit_us = run.task.max_completion_ms * 1_000
         if limit_us > 0:
@@ -299,7 +286,7 @@ class Tasks:
 
     # -- the end ----------------------------------------------------------------------------------------------------
 
-    def failed(self, ctx: Context, message: ContainerFailed) -> None:
+    def on_launch_failed(self, ctx: Context, message: ContainerFailed) -> None:
         """The command never ran."""
         entry = self._workload.containers.get(message.container_id)
         if entry is None:
@@ -356,7 +343,7 @@ class Tasks:
         for framework_id, task_id in missing:
             is_known = self._workload.run(framework_id, task_id) or (framework_id, task_id) in self._queues.waiting
             if not is_known and id_error(task_id) is None:
-                self._reports.drop(ctx, framework_id, task_id, Reason.RECONCILIATION, from_master)
+                self._reports.drop(ctx, (framework_id, task_id), Reason.RECONCILIATION, from_master)
 
 
 def _has_limits(task: Task) -> bool:

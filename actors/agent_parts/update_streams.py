@@ -208,11 +208,11 @@ class UpdateStreams:
         if not self.connected or stream.in_flight != len(pending) - 1 or stream.in_flight >= WINDOW:
             return self._update(stream, 0) if self.connected and stream.terminal else None
         if not stream.in_flight:
-            self._arm_anew(stream, now_us)
+            self._restart_timeout(stream, now_us)
         stream.in_flight += 1
         return self._update(stream, len(pending) - 1)
 
-    def end_unheard(self, stream: Stream, state: TaskState, at_us: int, reason: str, message: str) -> None:
+    def end_without_update(self, stream: Stream, state: TaskState, at_us: int, reason: str, message: str) -> None:
         """Record the end of a task in its history, when no framework is left to receive an update."""
         if stream.state not in TERMINAL:
             stream.state = state
@@ -258,8 +258,8 @@ class UpdateStreams:
         self.unsaved[stream.key] = stream
         if not pending or not self.connected:
             return []
-        self._arm_anew(stream, now_us)
-        return self._fill(stream)
+        self._restart_timeout(stream, now_us)
+        return self._fill_window(stream)
 
     def drop(self, stream: Stream) -> None:
         """Forget the stream: it is closed, or its framework is gone."""
@@ -279,8 +279,8 @@ class UpdateStreams:
         for stream in self.streams.values():
             if stream.pending:
                 stream.in_flight = 0
-                self._arm_anew(stream, now_us)
-                updates += self._fill(stream)
+                self._restart_timeout(stream, now_us)
+                updates += self._fill_window(stream)
         return updates
 
     def next_due_us(self) -> int | None:
@@ -300,16 +300,16 @@ class UpdateStreams:
             if stream.due_us > now_us:
                 self._push(stream)
                 continue
-            self._arm(stream, now_us)
+            self._set_deadline(stream, now_us)
             stream.in_flight = 0
-            updates += self._fill(stream)
+            updates += self._fill_window(stream)
         return updates
 
     def oldest(self, stream: Stream) -> list[Update]:
         """Return the oldest pending update for an early resend; nothing while the master is disconnected."""
         return [self._update(stream, 0)] if self.connected and stream.pending else []
 
-    def _fill(self, stream: Stream) -> list[Update]:
+    def _fill_window(self, stream: Stream) -> list[Update]:
         first = stream.in_flight
         stream.in_flight = min(len(stream.pending), WINDOW)
         return [self._update(stream, position) for position in range(first, stream.in_flight)]
@@ -321,11 +321,11 @@ class UpdateStreams:
         state, number = stream.state.value, self.task_number
         return Update(stream.framework_id, status, state, latest_healthy=stream.healthy, task_number=number)
 
-    def _arm_anew(self, stream: Stream, now_us: int) -> None:
+    def _restart_timeout(self, stream: Stream, now_us: int) -> None:
         stream.retries_us.reset()
-        self._arm(stream, now_us)
+        self._set_deadline(stream, now_us)
 
-    def _arm(self, stream: Stream, now_us: int) -> None:
+    def _set_deadline(self, stream: Stream, now_us: int) -> None:
         stream.due_us = now_us + stream.retries_us.next()
         if not stream.heap_us or stream.due_us < stream.heap_us:
             self._push(stream)

@@ -1,47 +1,203 @@
-"""The workload of one agent: frameworks, tasks and custom executors, indexed by id and by container.
+"""The workload of one agent: frameworks, tasks and custom executors, their sandboxes' owners, and counters.
 
-Bookkeeping only: no decisions and no effects.
+Bookkeeping only, and `size_of`: what a container may use under the access table.
+
+Ended tasks are kept as long as their sandboxes, and reported to a new leader, so that their output and exit reason can
+be found after any restart. This needs no extra write: the last record of a task's update stream has all the data. It is
+written before the end is reported, and remains after the task's own record is deleted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
 
 import msgspec
 from msgspec.structs import asdict, replace
 
 from ...protocol.access import DEFAULT_ROLE, Access
-from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import UpdateContainer
-from ...protocol.messages.history import LaunchOrigin
-from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, TaskRecord
-from ...protocol.messages.values import (
-    ExecutorInfo,
-    ExecutorReport,
-    FrameworkInfo,
-    Task,
-    TaskReport,
-    TaskSummary,
+from ...protocol.fair_bounds import evicted
+from ...protocol.ids import (
+    Address,
+    ContainerId,
+    ExecutorId,
+    FrameworkId,
+    Node,
+    Principal,
+    Role,
+    TaskId,
+    UpdateId,
+    id_number,
+    node_of,
 )
+from ...protocol.messages.base import Message, Record
+from ...protocol.messages.containers import LaunchContainer, UpdateContainer
+from ...protocol.messages.history import LaunchOrigin
+from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
+from ...protocol.messages.values import ExecutorInfo, ExecutorReport, FrameworkInfo, Task, TaskReport, TaskSummary
+from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.resources.bundle import Resources
+from ...protocol.resources.entry import Resource
+from ...protocol.resources.ranges import Ranges, canonical, subtract
 from ...protocol.validation.limits import Total
+from ..access.agent_access import ports_of, with_team_defaults
 from ..actor import Context
+from ..settings import AgentSettings
 from ..task_history import brief
-from .counters import Counters
-from .ended_tasks import EndedTasks
 from .launches import TaskOutcome
-from .sandbox_owners import SandboxOwners
 from .update_streams import Stream
 
-MAX_TOLD = 1_000
+PORTION_TASKS = 100
+PORTION_BYTES = 256 * 1024
+"""Limits on one message, in tasks and in bytes. The byte limit may be exceeded by one task."""
+
+
+def acknowledged_streams(records: Mapping[str, Record]) -> dict[str, StreamRecord]:
+    """Select the records of streams whose terminal update was acknowledged: their tasks no longer have a record."""
+    live = {record.run_id for record in records.values() if isinstance(record, TaskRecord)}
+    return {
+        key: record
+        for key, record in records.items()
+        if isinstance(record, StreamRecord) and record.ended is not None and record.run_id not in live
+    }
+
+
+class EndedTasks:
+    """At most `limit` tasks, each with the key of its record. The oldest are evicted in batches of a tenth of the
+    limit: deleting one per ended task would make up a quarter of the agent's writes. The top-level role
+    with most tasks loses them."""
+
+    def __init__(self, limit: int) -> None:
+        self.limit = limit
+        #: sequence number, in order of end time -> (key, task), oldest first
+        self._tasks: dict[int, tuple[str, TaskReport]] = {}
+        self._newest = 0
+
+    def __len__(self) -> int:
+        return len(self._tasks)
+
+    def __iter__(self) -> Iterator[TaskReport]:
+        """Oldest first."""
+        return (task for _, task in self._tasks.values())
+
+    def __reversed__(self) -> Iterator[TaskReport]:
+        return (task for _, task in reversed(self._tasks.values()))
+
+    def add(self, key: str, task: TaskReport) -> list[str]:
+        """Add an ended task. Returns the keys of the evicted records, usually none."""
+        ended_us = task.history[-1][0] if task.history else 0
+        self._newest = max(self._newest + 1, ended_us)
+        self._tasks[self._newest] = (key, task)
+        if len(self._tasks) <= self.limit:
+            return []
+        numbers, teams = list(self._tasks), [task.role.partition("/")[0] for task in self]
+        count = len(self._tasks) - self.limit + self.limit // 10
+        return [self._tasks.pop(numbers[at])[0] for at in sorted(evicted(teams, count))]
+
+    def restore(self, records: Iterable[tuple[str, TaskReport]]) -> list[str]:
+        """Load the persisted tasks. Returns the keys of the records beyond the limit."""
+        by_end = sorted(records, key=lambda pair: pair[1].history[-1:])
+        return [gone for key, task in by_end for gone in self.add(key, task)]
+
+    def forget(self, containers: Collection[ContainerId]) -> list[str]:
+        """Remove the tasks whose sandboxes were deleted. Returns the keys of their records."""
+        gone = set(containers)
+        numbers = [number for number, (_, task) in self._tasks.items() if task.container_id in gone]
+        return [self._tasks.pop(number)[0] for number in numbers]
+
+    def before(self, number: int) -> tuple[tuple[TaskReport, ...], int]:
+        """Return a page of the tasks numbered below `number` (0: all tasks), newest first, and the `number` for the
+        next page, which is 0 after the last page."""
+        page: list[TaskReport] = []
+        size_bytes = last = 0
+        for known in reversed(self._tasks):
+            if number and known >= number:
+                continue
+            if len(page) >= PORTION_TASKS or size_bytes >= PORTION_BYTES:
+                return tuple(page), last
+            (_, task), last = self._tasks[known], known
+            page.append(task)
+            size_bytes += len(msgspec.msgpack.encode(task))
+        return tuple(page), 0
+
+
+OWNER_PREFIX = "owner/"
+MAX_OWNERS = 5_000
+"""Limit on remembered frameworks. Only operators can read the sandboxes of older ones."""
+UNKNOWN = FrameworkInfo("", principal=LOCAL)
+
+
+class SandboxOwners:
+    """Framework -> its principal and roles, with one write per framework. An operator's framework needs no entry,
+    unless it has a team's role."""
+
+    def __init__(self, team_of: Callable[[str], str]) -> None:
+        self._home_of = team_of
+        self._owners: dict[FrameworkId, FrameworkInfo] = {}
+
+    def of(self, framework_id: FrameworkId) -> FrameworkInfo:
+        """The owner and roles of a framework's sandboxes; the owner is the agent itself if none is known."""
+        return self._owners.get(framework_id, UNKNOWN)
+
+    def remember(self, ctx: Context, framework_id: FrameworkId, info: FrameworkInfo) -> None:
+        """Persist the owner of a framework whose own record is deleted in this turn."""
+        if not info.principal or (info.principal in TRUSTED and info.roles == UNKNOWN.roles):
+            return
+        kept = FrameworkInfo("", roles=info.roles, principal=info.principal)
+        if self._owners.get(framework_id) == kept:
+            return
+        self._owners[framework_id] = kept
+        ctx.persist(OWNER_PREFIX + framework_id, AgentFrameworkRecord(framework_id, kept))
+        if len(self._owners) > MAX_OWNERS:
+            (at,) = evicted([self._home_of(one.principal) for one in self._owners.values()], 1)
+            oldest = list(self._owners)[at]
+            del self._owners[oldest]
+            ctx.persist(OWNER_PREFIX + oldest, None)
+
+    def restore(self, records: Mapping[str, Record]) -> None:
+        """Load the owners from an agent's records."""
+        mine = [
+            one
+            for key, one in records.items()
+            if isinstance(one, AgentFrameworkRecord) and key.startswith(OWNER_PREFIX)
+        ]
+        mine.sort(key=lambda one: id_number(one.framework_id))
+        self._owners = {one.framework_id: one.info for one in mine}
+
+
+class Counters(msgspec.Struct):
+    """Each field has the name of Mesos' metric, without its prefix."""
+
+    container_launch_errors: int = 0
+    executors_terminated: int = 0
+    """Includes the containers of command tasks."""
+    executors_preempted: int = 0
+    """Revocable tasks that the agent has killed."""
+    invalid_status_updates: int = 0
+    valid_framework_messages: int = 0
+    invalid_framework_messages: int = 0
+    """Messages between frameworks and executors that could not be passed on."""
+    recovery_errors: int = 0
+    """Records that recovery skipped."""
+    recovery_time_secs: float = 0
+    task_fetches_succeeded: int = 0
+    """Containers with URIs that have started."""
+    task_fetches_failed: int = 0
+    """Containers whose URIs or image could not be fetched."""
+    path_removals_succeeded: int = 0
+    path_removals_failed: int = 0
+    path_removals_pending: int = 0
+    """Sandboxes of ended containers that the last garbage collection left."""
+    executor_directory_max_allowed_age_secs: float = 0
+
+
+MAX_REPORTED_FRAMEWORKS = 1_000
 """Limit on frameworks reported to the master at each ping."""
 
 MAX_FORMER_FRAMEWORKS = 50
 """Descriptions of frameworks that are kept after their last task (Mesos: MAX_COMPLETED_FRAMEWORKS)."""
 
-MAX_NAMED = 10
+MAX_LISTED_CONTAINERS = 10
 """Limit on containers listed in the agent's exit message."""
 
 
@@ -134,16 +290,16 @@ class Executor(msgspec.Struct, eq=False):
     stopping: bool = False
     must_stop: bool = False
     """Its shutdown was requested, perhaps from a former incarnation of the agent."""
-    in_doubt: bool = False
+    is_reconciling: bool = False
     """Whether a reconciliation is scheduled, in case a message to the executor gets no response."""
     ending: TaskOutcome | None = None
     """The outcome for its tasks when the container exits, if there is a more specific one than the exit."""
     has_published_ports: bool = False
     """As in ExecutorRecord."""
-    size_told: UpdateContainer | None = None
+    requested_size: UpdateContainer | None = None
     """The size last requested for its container; None if unknown since the agent started."""
     runs: dict[TaskId, TaskRun] = {}
-    """Its tasks that have not ended; changed by `take` and `let_go` alone."""
+    """Its tasks that have not ended; changed by `add_task` and `remove_task` alone."""
 
     @classmethod
     def new(cls, framework_id: FrameworkId, role: Role, info: ExecutorInfo, container_id: ContainerId) -> Executor:
@@ -156,12 +312,12 @@ class Executor(msgspec.Struct, eq=False):
         else:
             self.channel(ctx, message)
 
-    def take(self, run: TaskRun) -> None:
+    def add_task(self, run: TaskRun) -> None:
         """Add a task."""
         self.runs[run.task.task_id] = run
         self.total.add(run.task.resources, run.task.limits)
 
-    def let_go(self, task_id: TaskId) -> None:
+    def remove_task(self, task_id: TaskId) -> None:
         """Remove a task that has ended."""
         run = self.runs.pop(task_id, None)
         if run is not None:
@@ -260,19 +416,23 @@ class Workload:
         return tuple(dict.fromkeys((*self.containers, *keepers)))
 
     def serving(self) -> tuple[FrameworkId, ...]:
-        """The hosted frameworks that are not leaving, at most MAX_TOLD."""
+        """The hosted frameworks that are not leaving, at most MAX_REPORTED_FRAMEWORKS."""
         mine = (name for name, framework in self.frameworks.items() if not framework.leaving)
-        return tuple(islice(mine, MAX_TOLD))
+        return tuple(islice(mine, MAX_REPORTED_FRAMEWORKS))
 
-    def left_behind(self) -> str:
+    def abandoned_text(self) -> str:
         """A sentence that lists the containers left running if the agent exits permanently; empty if there are none."""
         if not self.containers:
             return ""
         first = ", ".join(
             f"{entry.task.task_id if isinstance(entry, TaskRun) else entry.info.executor_id} ({name})"
-            for name, entry in islice(self.containers.items(), MAX_NAMED)
+            for name, entry in islice(self.containers.items(), MAX_LISTED_CONTAINERS)
         )
-        more = f" and {len(self.containers) - MAX_NAMED} more" if len(self.containers) > MAX_NAMED else ""
+        more = (
+            f" and {len(self.containers) - MAX_LISTED_CONTAINERS} more"
+            if len(self.containers) > MAX_LISTED_CONTAINERS
+            else ""
+        )
         return (
             f"{len(self.containers)} of its containers run on without an agent: {first}{more}. Have this agent let in "
             "again, or end their processes, which have MESOS_CONTAINER_ID in their environment"
@@ -359,3 +519,44 @@ class Workload:
         if framework.executors.pop(executor.info.executor_id, None) is not None:
             self.executor_count -= 1
             self._executor_pids = None
+
+
+def size_of(
+    owner: TaskRun | Executor, workload: Workload, settings: AgentSettings, node: Node, group: Iterable[Task] = ()
+) -> UpdateContainer:
+    """Return the present resources, limits, closed ports and team of a command task's or an executor's container, on
+    the agent at `node`. An executor's resources include its and its tasks' ports, if they are limited or published.
+    A task may bind the ports of all tasks of its `group`."""
+    access, principal = workload.access, workload.frameworks[owner.framework_id].info.principal
+    team = access.team_in_role(principal, owner.role)
+    own_ports: Ranges = ()
+    if isinstance(owner, Executor):
+        command, (resources, limits) = owner.info.command, owner.total.now()
+        if team or owner.has_published_ports:
+            members = (owner.info.resources, *(run.task.resources for run in owner.runs.values()))
+            if ports := canonical(one for member in members for one in member.ranges("ports")):
+                resources += Resources((Resource("ports", ranges=ports),))
+    else:
+        assert owner.task.command is not None
+        command, limits = owner.task.command, owner.task.limits
+        resources = owner.task.resources - owner.task.resources.volumes()
+        if owner.task.group:
+            own_ports = ports_of(group)
+    closed = subtract(_closed_ports(settings, node), own_ports) if team and command.is_on_host_network else ()
+    resources = with_team_defaults(resources, principal, access, settings)
+    return UpdateContainer(owner.container_id, resources, limits, closed, team)
+
+
+def with_size(launch: LaunchContainer, size: UpdateContainer) -> LaunchContainer:
+    """Return `launch` with the resources, closed ports and team of `size`; unchanged if it has no team."""
+    if not size.team_name:
+        return launch
+    return replace(launch, resources=size.resources, closed_ports=size.closed_ports, team_name=size.team_name)
+
+
+def _closed_ports(settings: AgentSettings, node: Node) -> Ranges:
+    """The ports that a team's container may not take from others: those that the agent offers, and those on which it
+    and the masters listen."""
+    numbers = (one.rpartition(":")[2] for one in (node, settings.http_endpoint, *map(node_of, settings.masters)))
+    listening = ((int(number), int(number)) for number in numbers if number.isdecimal() and int(number) < 1 << 16)
+    return canonical((*settings.resources.ranges("ports"), *listening))

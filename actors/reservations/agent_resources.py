@@ -305,7 +305,7 @@ class AgentResources:
             record = self._applied(message)
         except InvalidInput as error:
             ctx.warn("operation_not_applied", text=str(error))
-            self._registration.seek(ctx, at_once=True)
+            self._registration.find_leader(ctx, at_once=True)
             return
         ctx.persist(RESOURCES_KEY, record)
         self._adopt(ctx, record)

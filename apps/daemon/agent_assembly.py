@@ -13,7 +13,7 @@ from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
 from ...features.history.accountant import Accountant
-from ...isolation.checks.probers import checks_port
+from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer
 from ...isolation.containerizer import Containerizer, ContainerizerConfig
 from ...isolation.containerizers import find
@@ -22,12 +22,10 @@ from ...isolation.exec_sessions.port import ExecPort
 from ...isolation.host_resources import detect, measure
 from ...isolation.launcher.process_tree import boot_id
 from ...isolation.output.watch import BoundedOutput, OutputWatch
-from ...isolation.pipeline.downloads import Downloads
-from ...isolation.pipeline.fetch import Hidden, Sources
-from ...isolation.privacy.cleanup import PrivacyCleanup
+from ...isolation.pipeline.fetch import Downloads, Hidden, Sources
+from ...isolation.privacy.secret_files import PrivacyCleanup
 from ...isolation.sandbox import FileSandbox
-from ...isolation.selection import Choice, choose
-from ...isolation.unenforced import unenforced
+from ...isolation.selection import Choice, choose, unenforced
 from ...protocol import environment
 from ...protocol.errors import ConfigError
 from ...protocol.ids import ContainerId, address

@@ -45,7 +45,7 @@ class AgentApis:
         self._nested = NestedContainers(agent.sessions)
         agent.tasks.exit_listeners += (self._native.on_container_exited, self._nested.on_container_exited)
         measurements = Measurements(
-            view, agent.reports, agent.questions, agent.conditions, agent.extensions.get(Accountant)
+            view, agent.reports, agent.requests, agent.conditions, agent.extensions.get(Accountant)
         )
         endpoints = AgentEndpoints(view, measurements)
         operator_api = AgentOperatorApi(view, files, measurements, self._nested)

@@ -2,5 +2,4 @@
 
 `host` finds the agent's subtree, `tree` lays it out, `limits` converts a task's resources to file contents, `isolator`
 creates a cgroup for each container, `events` receives kernel notifications, and `cpu_sets` pins processors.
-`team_weights` gives each team's containers together the CPU weight of their requests.
 """

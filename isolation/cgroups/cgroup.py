@@ -19,9 +19,8 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from .files import CgroupNode
+from .files import CgroupNode, CgroupTotals, CgroupUsage, totals_of, usage_of
 from .limits import DEFAULTS, NOT_EVERYWHERE, Write
-from .usage import CgroupTotals, CgroupUsage, totals_of, usage_of
 
 WAIT_S = 10.0
 """Timeout of a kill. A process in uninterruptible sleep exits only when it wakes up."""
@@ -76,8 +75,8 @@ class Cgroup:
                 before = self.node.read(write.file)
                 self._write(write)
             except OSError as error:
-                if not self._is_moot(write, error):
-                    raise CgroupError(self._refusal(write, error) + self._undone(done)) from None
+                if not self._is_optional(write, error):
+                    raise CgroupError(self._refusal(write, error) + self._roll_back(done)) from None
             else:
                 done.append((write, before))
 
@@ -94,7 +93,7 @@ class Cgroup:
                 finally:
                     os.close(descriptor)
             except OSError as error:
-                if not self._is_moot(write, error):
+                if not self._is_optional(write, error):
                     raise CgroupError(self._refusal(write, error)) from None
 
     def _write(self, write: Write) -> None:
@@ -107,7 +106,7 @@ class Cgroup:
             above = CgroupNode(os.path.dirname(self.directory))  # noqa: PTH120
             self.node.write(write.file, above.read(f"{write.file}.effective"))
 
-    def _is_moot(self, write: Write, error: OSError) -> bool:
+    def _is_optional(self, write: Write, error: OSError) -> bool:
         return error.errno == errno.ENOENT and write.file in NOT_EVERYWHERE and self.exists()
 
     def _refusal(self, write: Write, error: OSError) -> str:
@@ -116,12 +115,12 @@ class Cgroup:
             return f"{path}: this kernel has no such file, or controller {write.controller} is not enabled"
         return str(failed(path, write.content, error))
 
-    def _undone(self, done: list[tuple[Write, str]]) -> str:
+    def _roll_back(self, done: list[tuple[Write, str]]) -> str:
         """Roll back the writes in reverse order. Returns the failures as text for the error message."""
         stuck = []
         for write, before in reversed(done):
             try:
-                self._write(write._replace(content=_as_it_was(write, before)))
+                self._write(write._replace(content=_restoring_content(write, before)))
             except OSError as error:
                 stuck.append(f"{write.file} ({error.strerror})")
         return f"; and these stay changed: {', '.join(stuck)}" if stuck else ""
@@ -207,7 +206,7 @@ class Cgroup:
             _remove(directory, until)
 
 
-def _as_it_was(write: Write, before: str) -> str:
+def _restoring_content(write: Write, before: str) -> str:
     """The content that restores a file to `before`. A new io.max line is reverted by setting its limits to `max`."""
     if write.file == "io.max":
         device = write.content.partition(" ")[0]

@@ -4,6 +4,9 @@ The cgroup is created with its limits before the launch, and the launcher's chil
 the agent acknowledges the exit, so the cause of a kill can still be read, even after an agent restart. Kernel events
 (events.py) are logged as they arrive.
 
+A team's cgroup gets the CPU weight of its containers' requests together. A container's weight is at least that of 0.01
+`cpus`, and its weight on a disk is 100; below its team's cgroup, many tiny ones get no more than one large one.
+
 Mesos: src/slave/containerizer/mesos/isolators/cgroups2/ (cgroups2.cpp; controllers/cpu.cpp, memory.cpp).
 """
 
@@ -12,6 +15,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import threading
+from collections import Counter
 from collections.abc import Callable, Collection
 from pathlib import Path
 
@@ -23,21 +28,100 @@ from ...protocol.messages.containers import LaunchContainer, Usage
 from ...protocol.messages.values import HugePages, Statistics, TaskLimits
 from ...protocol.validation.team_limits import default_pids
 from ..disk.block_device import Disk, NoDisk, disk_for, disk_of
-from ..pipeline.isolator import (
-    BaseIsolator,
-    Contribution,
-    Ending,
-    IsolatorContext,
-    IsolatorError,
-    Limitation,
-)
+from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
 from .cgroup import Cgroup, CgroupError
-from .events import CgroupEvents, OomKilled
-from .limits import MEM_MIN_BYTES, UNLIMITED, DeviceLimit, Limits, Write, writes_of
-from .oom_log import KernelLog
-from .team_weights import weighted_millicpus
+from .events import CgroupEvents, KernelLog, OomKilled
+from .files import CgroupTotals
+from .limits import (
+    MEM_MIN_BYTES,
+    MILLICPUS_PER_WEIGHT,
+    UNLIMITED,
+    WEIGHT_MAX,
+    DeviceLimit,
+    Limits,
+    Write,
+    weight_of,
+    writes_of,
+)
 from .tree import CgroupTree, team_key
-from .usage import CgroupTotals
+
+
+class TeamWeightsIsolator(BaseIsolator):
+    """Runs after the isolator that creates the cgroups. Logs `team_weight_not_set` if a write fails."""
+
+    name = "team-weights"
+
+    def __init__(self, tree: CgroupTree) -> None:
+        self._tree = tree
+        self._lock = threading.Lock()
+        #: The team and the requested millicpus of each container that has not ended, and each team's sum.
+        self._requests: dict[ContainerId, tuple[str, int]] = {}
+        self._sums: Counter[str] = Counter()
+        self._largest_milli = 0
+
+    def start(self, watch: IsolatorContext) -> None:
+        self._watch = watch
+        self._loop = asyncio.get_running_loop()
+
+    def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
+        self.update(launch.container_id, launch)
+        return Contribution()
+
+    def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
+        if team := self._tree.team_of(container_id):
+            self._set(container_id, team, weighted_millicpus(launch))
+
+    def started(self, container_id: ContainerId, pid: int) -> None:
+        """After a restart, take a running container's request from its weight."""
+        if container_id not in self._requests and (team := self._tree.team_of(container_id)):
+            try:
+                self._set(container_id, team, self._tree.of(container_id).node.cpu.weight * MILLICPUS_PER_WEIGHT)
+            except OSError as error:
+                self._watch.log("team_weight_not_set", level="warning", team=team, text=str(error))
+
+    def ended(self, container_id: ContainerId) -> Ending:
+        self.cleanup(container_id)
+        return Ending()
+
+    def cleanup(self, container_id: ContainerId) -> None:
+        with self._lock:
+            if (request := self._requests.pop(container_id, None)) is not None:
+                self._add(request[0], -request[1])
+
+    def _set(self, container_id: ContainerId, team: str, request_milli: int) -> None:
+        with self._lock:
+            _, before_milli = self._requests.get(container_id, (team, 0))
+            self._requests[container_id] = (team, request_milli)
+            self._add(team, request_milli - before_milli)
+
+    def _add(self, team: str, change_milli: int) -> None:
+        self._sums[team] += change_milli
+        if not self._sums[team]:
+            del self._sums[team]
+        # Above the highest weight, all teams' weights are scaled down, which keeps their ratios.
+        largest_milli = max((WEIGHT_MAX * MILLICPUS_PER_WEIGHT, *self._sums.values()))
+        changed = {team} if largest_milli == self._largest_milli else {team, *self._sums}
+        self._largest_milli = largest_milli
+        for one in changed:
+            self._write(one)
+
+    def _write(self, team: str) -> None:
+        weight = weight_of(self._sums[team] * WEIGHT_MAX * MILLICPUS_PER_WEIGHT // self._largest_milli)
+        cgroup = self._tree.of_team(team)
+        try:
+            cgroup.apply((Write("cpu", "cpu.weight", str(weight)),))
+        except CgroupError as error:
+            if cgroup.exists():
+                text = str(error)
+                self._loop.call_soon_threadsafe(
+                    lambda: self._watch.log("team_weight_not_set", level="warning", team=team, text=text)
+                )
+
+
+def weighted_millicpus(launch: LaunchContainer) -> int:
+    """The request that gives a container its CPU weight. Revocable cpus have none."""
+    return (launch.resources - launch.resources.revocable()).millicpus()
+
 
 MIB = 1 << 20
 WATCH_AFTER_S = 1.0
@@ -103,7 +187,7 @@ class CgroupIsolator(BaseIsolator):
         writes = _writes(limits)
         self._check_controllers(writes)
         try:
-            cgroup = self._made(launch, writes)
+            cgroup = self._create(launch, writes)
         except CgroupError as error:
             raise IsolatorError("spawn", f"limits: {error}") from None
         return Contribution(fields={"cgroup": cgroup.procs_path})
@@ -132,9 +216,9 @@ class CgroupIsolator(BaseIsolator):
                     self._events.watch(cgroup)
             except CgroupError as error:
                 # The files are still read at the exit, so the events are only delayed.
-                self._say("cgroup_not_watched", container=container_id, error=str(error))
+                self._warn("cgroup_not_watched", container=container_id, error=str(error))
 
-    def _made(self, launch: LaunchContainer, writes: tuple[Write, ...]) -> Cgroup:
+    def _create(self, launch: LaunchContainer, writes: tuple[Write, ...]) -> Cgroup:
         team = team_key(launch.team_name) if launch.team_name else ""
         try:
             return self._tree.create(launch.container_id, writes, team=team)
@@ -174,7 +258,7 @@ class CgroupIsolator(BaseIsolator):
         usage = cgroup.usage()
         if usage is None or usage.memory_bytes is None or usage.memory_bytes < int(write.content):
             return False
-        self._say(
+        self._warn(
             "memory_limit_not_lowered",
             container=cgroup.name,
             in_use_bytes=usage.memory_bytes,
@@ -229,7 +313,7 @@ class CgroupIsolator(BaseIsolator):
                 most = cgroup.node.pids.max
                 note = f"its limit of {most} processes (pids) was reached {_times(found.pids_max_events)}"
         except (CgroupError, InvalidInput, OSError) as error:
-            self._say("cgroup_end_not_read", container=container_id, error=str(error))
+            self._warn("cgroup_end_not_read", container=container_id, error=str(error))
             return Ending()
         return Ending(limitation, note, _statistics(found))
 
@@ -252,11 +336,11 @@ class CgroupIsolator(BaseIsolator):
             return
         for event in self._events.read():
             if isinstance(event, OomKilled):
-                self._say("container_oom_killed", container=event.container_id, processes=event.processes)
+                self._warn("container_oom_killed", container=event.container_id, processes=event.processes)
             else:
-                self._say("container_fork_refused", container=event.container_id, times=event.times)
+                self._warn("container_fork_refused", container=event.container_id, times=event.times)
 
-    def _say(self, event: str, **fields: object) -> None:
+    def _warn(self, event: str, **fields: object) -> None:
         if self._watch is not None:
             self._watch.log(event, level="warning", **fields)
 
@@ -275,7 +359,7 @@ class CgroupIsolator(BaseIsolator):
         try:
             names = self._tree.names()
         except CgroupError as error:
-            self._say("cgroup_leftovers_not_read", error=str(error))
+            self._warn("cgroup_leftovers_not_read", error=str(error))
             return ()
         return [ContainerId(name) for name in names if self._tree.of(name).directory not in kept_directories]
 
@@ -299,7 +383,7 @@ def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk |
         io_weight=asked.io_weight,
         swap_limit_bytes=asked.mem_swap_bytes or 0,
         huge_pages=asked.hugetlb,
-        devices=() if disk is None else (_device_limit(disk, asked),),
+        device=None if disk is None else _device_limit(disk, asked),
     )
 
 

@@ -19,7 +19,7 @@ microseconds.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 import msgspec
@@ -50,8 +50,6 @@ MAX_BYTES: Final = 1 << 60
 MAX_PIDS: Final = 4_194_304
 """The kernel's PID_MAX_LIMIT on 64 bits."""
 MAX_IOPS: Final = 1 << 31
-MAX_DEVICES: Final = 256
-"""Maximum devices with an io.max entry per container."""
 MAX_DEVICE_MAJOR: Final = (1 << 12) - 1
 MAX_DEVICE_MINOR: Final = (1 << 20) - 1
 MAX_CPU: Final = 8_191
@@ -110,7 +108,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     pids_limit: int | None = None
     io_weight: int | None = None
     """1 to 10000, default 100. The effect depends on the host's I/O scheduler."""
-    devices: tuple[DeviceLimit, ...] = ()
+    device: DeviceLimit | None = None
     huge_pages: tuple[HugePages, ...] = ()
 
 
@@ -206,15 +204,10 @@ def _io(limits: Limits) -> list[Write]:
     if limits.io_weight is not None:
         _check("io_weight", limits.io_weight, WEIGHT_MIN, WEIGHT_MAX)
         writes.append(Write("io", "io.weight", f"default {limits.io_weight}"))
-    _check_many("devices", limits.devices, MAX_DEVICES)
-    seen: set[tuple[int, int]] = set()
-    for device in limits.devices:
+    if (device := limits.device) is not None:
         name = f"{device.major}:{device.minor}"
-        _check("devices.major", device.major, 0, MAX_DEVICE_MAJOR)
-        _check("devices.minor", device.minor, 0, MAX_DEVICE_MINOR)
-        if (device.major, device.minor) in seen:
-            raise InvalidInput(f"devices: {name} is named twice: name each device once")
-        seen.add((device.major, device.minor))
+        _check("device.major", device.major, 0, MAX_DEVICE_MAJOR)
+        _check("device.minor", device.minor, 0, MAX_DEVICE_MINOR)
         parts = [name]
         for key, field, rate, most in (
             ("rbps", "read_bytes", device.read_bytes, MAX_BYTES),
@@ -223,14 +216,15 @@ def _io(limits: Limits) -> list[Write]:
             ("wiops", "writes", device.writes, MAX_IOPS),
         ):
             if rate is not None:
-                _check(f"devices.{field} of {name}", rate, 1, most)
+                _check(f"device.{field} of {name}", rate, 1, most)
             parts.append(f"{key}={'max' if rate is None else rate}")
         writes.append(Write("io", "io.max", " ".join(parts)))
     return writes
 
 
 def _hugetlb(limits: Limits) -> list[Write]:
-    _check_many("huge_pages", limits.huge_pages, MAX_PAGE_SIZES)
+    if len(limits.huge_pages) > MAX_PAGE_SIZES:
+        raise InvalidInput(f"huge_pages: {len(limits.huge_pages)} entries are too many: name at most {MAX_PAGE_SIZES}")
     writes: list[Write] = []
     seen: set[int] = set()
     for pages in limits.huge_pages:
@@ -263,8 +257,3 @@ def page_size_name(page_bytes: int) -> str:
 def _check(field: str, value: int, least: int, most: int) -> None:
     if not least <= value <= most:
         raise InvalidInput(f"{field}: {value} is out of range: use a whole number from {least} to {most}")
-
-
-def _check_many(field: str, values: Sequence[object], most: int) -> None:
-    if len(values) > most:
-        raise InvalidInput(f"{field}: {len(values)} entries are too many: name at most {most}")

@@ -94,7 +94,7 @@ class CgroupTree:
             with explained(team.directory):
                 Path(team.directory).mkdir(0o755, exist_ok=True)
             try:
-                _hand_down(team.directory, self.controllers)
+                _enable_controllers(team.directory, self.controllers)
                 cgroup = _make(Cgroup(container_id, f"{team.directory}/{name}"))
             except CgroupError:
                 _remove_if_childless(team)
@@ -143,10 +143,10 @@ def make_tree(root: str = "", name: str = TREE) -> CgroupTree:
     if not Path(directory, "cgroup.kill").exists():
         raise Unusable([Missing("this kernel has no cgroup.kill", "use Linux 5.14 or newer, or --isolation process")])
     if not is_top(found.own):
-        _step_aside(found.own)
+        _move_own_processes(found.own)
     controllers = (*NEEDED, *(extra for extra in OPTIONAL if extra in found.controllers))
-    _hand_down(found.own, controllers)
-    _hand_down(directory, controllers)
+    _enable_controllers(found.own, controllers)
+    _enable_controllers(directory, controllers)
     tree = CgroupTree(directory, controllers)
     tree.names()
     return tree
@@ -180,7 +180,7 @@ def _remove_if_childless(team: Cgroup) -> None:
             raise failed(team.directory, "", error) from None
 
 
-def _step_aside(own: str) -> None:
+def _move_own_processes(own: str) -> None:
     """Move the processes directly in `own` to the SELF cgroup. They may fork, so this takes up to MAX_ROUNDS passes."""
     aside = CgroupNode(f"{own}/{SELF}")
     for _ in range(MAX_ROUNDS):
@@ -203,7 +203,7 @@ def _step_aside(own: str) -> None:
     raise CgroupError(f"{own}: its processes fork faster than they can be moved to {aside.directory}")
 
 
-def _hand_down(directory: str, controllers: Iterable[str]) -> None:
+def _enable_controllers(directory: str, controllers: Iterable[str]) -> None:
     """Enable controllers for child cgroups in one atomic write. With separate writes, cpu and pids could succeed in a
     cgroup that has processes, but its children would have to be threaded cgroups, which we cannot use."""
     node = CgroupNode(directory)

@@ -77,22 +77,22 @@ def enter(fields: dict[str, Any]) -> None:
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)
     kinds, has_image = fields.get("namespaces", ()), bool(fields.get("root") or fields.get("overlay"))
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
-    namespaces.separate(kinds, fields.get("joined", {}), maps)
-    family = namespaces.Family(fields.get("stop_signal", 0)) if "pid" in kinds else None
-    if family is not None:
-        family.become_init(launcher)
+    namespaces.enter(kinds, fields.get("joined", {}), maps)
+    pid_namespace = namespaces.PidNamespace(fields.get("stop_signal", 0)) if "pid" in kinds else None
+    if pid_namespace is not None:
+        pid_namespace.become_init(launcher)
     if fields.get("hostname"):
         namespaces.set_hostname(fields["hostname"])
     if fields.get("loopback"):
         namespaces.loopback_up()
     if "mount" in kinds:
-        mounts.furnish(fields)
+        mounts.mount_all(fields)
     if "hidden" in fields:
         hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
     if "own_temporary" in fields:
         hiding.replace_temporary(*fields["own_temporary"])
-    if family is not None:
-        family.become_command(lambda: privileges.reduce_init(fields))
+    if pid_namespace is not None:
+        pid_namespace.become_command(lambda: privileges.reduce_init(fields))
     if fields.get("terminal"):
         terminal.take_control()
     # As in Docker, an image's user need not be able to reach the directory. On the host's files it must be.

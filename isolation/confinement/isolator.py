@@ -5,7 +5,10 @@ default capabilities and system call filter. It cannot gain privileges. An image
 its own mount namespace, so no mount remains on the host; if overlayfs cannot represent the image, it is copied. A
 non-root agent does all this in a user namespace that maps the container's root to the agent's user.
 
-Stored under `directory`: `images` (images/caches.py), and `roots/<container>` with the container's writes to its root.
+Stored under `directory`: `images` (images/store.py), and `roots/<container>` with the container's writes to its root.
+
+A container with an image also gets /etc/hosts and /etc/resolv.conf. Images leave both files to the runtime: they are
+missing, empty, or those of the host that built the image. Each container gets its own copies, which it may change.
 
 Mesos: isolators filesystem/linux, docker/runtime, volume/*, namespaces/*, linux/{capabilities,nnp,seccomp}.
 """
@@ -13,6 +16,7 @@ Mesos: isolators filesystem/linux, docker/runtime, volume/*, namespaces/*, linux
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
@@ -29,35 +33,58 @@ from ...protocol.validation import capabilities
 from ...protocol.validation.container import DOCKER
 from ...protocol.validation.image_reference import parse_image_reference
 from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
-from ..images.caches import ImageCaches
-from ..images.config import ImageRun, resolve_user, run_in_image
-from ..images.copy import copy_rootfs
 from ..images.errors import ImageError
-from ..images.garbage import IMAGES_MAX_BYTES
-from ..images.layer import unpack_apart
-from ..images.pull import provide
+from ..images.manifest import ImageRun, resolve_user, run_in_image
 from ..images.registry import RegistryOptions
-from ..images.rootfs import RootfsPlan, StoredLayer, is_in, text_of
-from ..images.store import MAX_IMAGE_BYTES, ImageStore
-from ..images.unpack import Unpacked
+from ..images.rootfs import RootfsPlan, StoredLayer, copy_rootfs, is_in, text_of
+from ..images.store import IMAGES_MAX_BYTES, MAX_IMAGE_BYTES, ImageCaches, ImageStore, provide
+from ..images.unpack import Unpacked, unpack_in_helper
+from ..inside import remove_all
 from ..network.isolator import RESOLVER, Joined
 from ..outlet import Outlet, connecting_from
 from ..pipeline.command import CommandError, as_host_user, directory_of, host_identity, owner_of
 from ..pipeline.fetch import AnyReader, Hidden, PrivateReader
-from ..pipeline.group_volumes import source_of
 from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
-from ..pipeline.paths import directory_name, roots_of
-from ..pipeline.volume_paths import hand_over
-from ..removal import remove_all
-from .name_files import name_volumes
-from .plan import (
-    MAX_OPTION_BYTES,
-    Confinement,
-    Overlay,
-    User,
-    Volume,
-    fields_of,
-)
+from ..pipeline.paths import directory_name
+from ..pipeline.volumes import hand_over, source_of
+from .plan import MAX_OPTION_BYTES, Confinement, Overlay, User, Volume, fields_of
+
+HOSTS = "/etc/hosts"
+LOCALHOST = b"127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
+
+
+def name_volumes(plan: Confinement, directory: Path, host: Path = Path("/")) -> tuple[Volume, ...]:
+    """Write the files into `directory` and return their volumes. Omits a file that a volume of `plan` provides. `host`
+    is the host's root. Raises OSError."""
+    volumes = []
+    for target, content in _contents(plan, host):
+        if not content or any(Path(target).is_relative_to(volume.target) for volume in plan.volumes):
+            continue
+        copy = directory / Path(target).name
+        copy.write_bytes(content)
+        copy.chmod(0o644)
+        volumes.append(Volume(source=str(copy), target=target, read_only=plan.read_only_root))
+    return tuple(volumes)
+
+
+def _contents(plan: Confinement, host: Path) -> Iterator[tuple[str, bytes]]:
+    own = f"127.0.1.1\t{plan.hostname}\n".encode() if plan.hostname else b""
+    if plan.network == "host":
+        yield HOSTS, own + (_read(host, HOSTS) or LOCALHOST)
+        yield RESOLVER, _read(host, RESOLVER)
+    elif plan.network == "join":
+        # The host's name must still lead to the host. The network isolator gives the resolver.
+        yield HOSTS, LOCALHOST + own
+    else:
+        yield HOSTS, LOCALHOST + f"127.0.1.1\t{plan.hostname or socket.gethostname()}\n".encode()
+
+
+def _read(host: Path, path: str) -> bytes:
+    try:
+        return (host / path.lstrip("/")).read_bytes()
+    except FileNotFoundError:
+        return b""
+
 
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
@@ -89,10 +116,10 @@ class RootIsolator(BaseIsolator):
         container_subnet: str = DEFAULT_SUBNET,
         outlet: Callable[[LaunchContainer], AbstractContextManager[Outlet | None]] = lambda _: nullcontext(),
     ) -> None:
-        self._roots = roots_of(directory)
+        self._roots = directory / "roots"
         # A single larger image would evict all others and still exceed the limit.
         max_image_bytes = min(MAX_IMAGE_BYTES, images_max_bytes)
-        make = partial(ImageStore, max_image_bytes=max_image_bytes, unpack=unpack_apart, left_out=self._say_left_out)
+        make = partial(ImageStore, max_image_bytes=max_image_bytes, unpack=unpack_in_helper, left_out=self._log_skipped)
         self._caches = ImageCaches(directory / "images", make)
         #: The store in which each container holds its image.
         self._holds: dict[str, ImageStore] = {}
@@ -127,7 +154,7 @@ class RootIsolator(BaseIsolator):
             text = "container.type: 'docker' needs Docker Engine: start the agent with --containerizers docker"
             raise IsolatorError("spawn", f"{text}, or leave the type out")
         try:
-            return self._with_image(launch, spec, sandbox) if spec.image else self._without(launch, spec, sandbox)
+            return self._with_image(launch, spec, sandbox) if spec.image else self._on_host(launch, spec, sandbox)
         except ImageError as error:
             raise IsolatorError("fetch", f"image: {error}") from None
         except (InvalidInput, CommandError) as error:
@@ -135,7 +162,7 @@ class RootIsolator(BaseIsolator):
 
     # -- on the host's own files --------------------------------------------------------------------------------------
 
-    def _without(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
+    def _on_host(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
         owner = owner_of(launch.command.user)
         groups = () if owner is None else tuple(os.getgrouplist(owner.name, owner.group_id))
         user = None if owner is None else User(owner.user_id, owner.group_id, groups)
@@ -170,7 +197,7 @@ class RootIsolator(BaseIsolator):
             raise ImageError(f"image {spec.image!r} was collected at this very moment; launch again")
         self._collect(store)
         run = run_in_image(as_host_user(launch).command, image.config)
-        root, overlay, layers = self._rooted(layers, launch.container_id)
+        root, overlay, layers = self._prepare_root(layers, launch.container_id)
         who = resolve_user(
             run.user,
             text_of(layers, "/etc/passwd", MAX_ACCOUNTS_BYTES),
@@ -213,7 +240,7 @@ class RootIsolator(BaseIsolator):
             fields={"confine": fields_of(plan)},
         )
 
-    def _rooted(self, layers: RootfsPlan, container_id: ContainerId) -> tuple[str, Overlay | None, RootfsPlan]:
+    def _prepare_root(self, layers: RootfsPlan, container_id: ContainerId) -> tuple[str, Overlay | None, RootfsPlan]:
         """Prepare the image as a root. Returns its directory, the overlay to mount (None for a copy) and its layers."""
         own = self._own(container_id)
         remove_all(own)  # left by an agent that died after preparing this launch
@@ -238,7 +265,7 @@ class RootIsolator(BaseIsolator):
         copy_rootfs(layers, str(own / "root"))
         return str(own / "root"), None, RootfsPlan(str(own), (StoredLayer("root", Unpacked(0, 0)),))
 
-    def _say_left_out(self, image: str, left_out: Mapping[str, int]) -> None:
+    def _log_skipped(self, image: str, left_out: Mapping[str, int]) -> None:
         if self._watch is not None:
             text = ", ".join(f"{count} {what}" for what, count in sorted(left_out.items()))
             self._watch.log("image_without", image=image, text=f"left out: {text}")

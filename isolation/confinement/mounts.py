@@ -21,12 +21,7 @@ from typing import Any
 from ..inside import INNER_LINKS, ROOT_LINKS, make_inside, open_inside
 from ..launcher.spawn import SpawnError
 from . import syscalls as linux_calls
-from .syscalls import (
-    MOUNT_ATTR_NODEV,
-    MOUNT_ATTR_NOEXEC,
-    MOUNT_ATTR_NOSUID,
-    MOUNT_ATTR_RDONLY,
-)
+from .syscalls import MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY
 
 _NO_SUID_DEV = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV
 _DATA = _NO_SUID_DEV | MOUNT_ATTR_NOEXEC
@@ -93,7 +88,7 @@ def _step(what: str) -> Iterator[None]:
         raise SpawnError("spawn", f"cannot {what}: {error.strerror}{advice}") from None
 
 
-def furnish(fields: dict[str, Any]) -> None:
+def mount_all(fields: dict[str, Any]) -> None:
     """Build the container's file system and make it the root. The caller must be in its own mount namespace.
 
     `fields` are described in entry.py.

@@ -29,7 +29,7 @@ from typing import NoReturn
 
 from ..launcher.spawn import SpawnError
 from . import syscalls as linux_calls
-from .wait_loops import FAILED, PASSED_ON, be_init, be_waiter
+from .wait_loops import FAILED, PASSED_ON, run_init, run_waiter
 
 KINDS = {
     "user": linux_calls.CLONE_NEWUSER,
@@ -47,7 +47,7 @@ _CREDENTIALS = struct.Struct("3i")
 _HERE = b"the command is here"
 
 
-def separate(kinds: Sequence[str], joined: dict[str, str], maps: dict[str, list[list[int]]]) -> None:
+def enter(kinds: Sequence[str], joined: dict[str, str], maps: dict[str, list[list[int]]]) -> None:
     """Join the namespaces of `joined` (kind -> path), then make new ones of `kinds`; the user namespace first, with
     `maps` of "uid" and "gid" as [inside, outside, count]."""
     for kind, path in joined.items():
@@ -124,8 +124,8 @@ def loopback_up() -> None:
 # -- the pid namespace ---------------------------------------------------------------
 
 
-class Family:
-    """Forks init, and then the command, in the pid namespace that `separate` created."""
+class PidNamespace:
+    """Forks init, and then the command, in the pid namespace that `enter` created."""
 
     def __init__(self, stop_signal: int) -> None:
         self._stop_signal = stop_signal
@@ -165,24 +165,24 @@ class Family:
     def _reap(self, command: int, confine_init: Callable[[], None]) -> NoReturn:
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM,))  # stays pending instead of being dropped
-            _stand_aside("mesos-init", self._inits_end)
+            _drop_privileges("mesos-init", self._inits_end)
             confine_init()
-            be_init(command, self._inits_end.fileno())
+            run_init(command, self._inits_end.fileno())
         finally:
             os._exit(FAILED)
 
     def _wait(self, init: int, launcher: int) -> NoReturn:
         try:
             self._inits_end.close()
-            _stand_aside("mesos-waiter", self._waiters_end)
-            be_waiter(init, self._waiters_end.fileno(), self._command(), launcher, self._stop_signal)
+            _drop_privileges("mesos-waiter", self._waiters_end)
+            run_waiter(init, self._waiters_end.fileno(), self._command(), launcher, self._stop_signal)
         finally:
             os._exit(FAILED)
 
     def _command(self) -> int:
         """Wait for the command to start and return its pidfd; -1 if the setup failed or the command has ended."""
         told, ancillary, _, _ = self._waiters_end.recvmsg(64, socket.CMSG_SPACE(_CREDENTIALS.size), socket.MSG_PEEK)
-        if told == _HERE:  # otherwise nothing, or a status, which stays for `be_waiter`
+        if told == _HERE:  # otherwise nothing, or a status, which stays for `run_waiter`
             self._waiters_end.recv(64)
             for _, kind, data in ancillary:
                 if kind == socket.SCM_CREDENTIALS:
@@ -191,7 +191,7 @@ class Family:
         return -1
 
 
-def _stand_aside(name: str, kept: socket.socket) -> None:
+def _drop_privileges(name: str, kept: socket.socket) -> None:
     """Close all descriptors except `kept`, drop all privileges except CAP_KILL, and prevent tracing by the command."""
     nothing = os.open("/dev/null", os.O_RDWR)
     for descriptor in range(3):

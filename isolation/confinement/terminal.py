@@ -14,7 +14,7 @@ import termios
 
 from . import syscalls as linux_calls
 from .namespaces import close_all_but
-from .wait_loops import FAILED, INPUT, OUTPUT, TERMINAL, be_relay
+from .wait_loops import FAILED, INPUT, OUTPUT, TERMINAL, run_relay
 
 FIRST_WINDOW = (24, 80)
 
@@ -40,7 +40,7 @@ def start_relay(forwards_sigterm: bool) -> None:
             linux_calls.set_name("mesos-terminal")
             linux_calls.set_capabilities(0, 0, 0)
             close_all_but(master)
-            be_relay(master, command, forwards_sigterm)
+            run_relay(master, command, forwards_sigterm)
         finally:
             os._exit(FAILED)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())

@@ -37,7 +37,7 @@ MAX_LAST_READS = 256
 _STATUS = struct.Struct("i")
 
 
-def be_init(command: int, waiter: int) -> NoReturn:
+def run_init(command: int, waiter: int) -> NoReturn:
     """Reap until the process `command` has ended, and write its wait status to the socket `waiter`. After a SIGTERM
     from outside the namespace, which must be blocked, also wait for all other processes."""
     pid = status = 0
@@ -51,7 +51,7 @@ def be_init(command: int, waiter: int) -> NoReturn:
     os._exit(0)  # the kernel then kills all processes in this namespace
 
 
-def be_waiter(init: int, from_init: int, command: int, launcher: int, stop_signal: int) -> NoReturn:
+def run_waiter(init: int, from_init: int, command: int, launcher: int, stop_signal: int) -> NoReturn:
     """Forward signals to the pidfd `command` until the process `init` has ended. Then end with the status that it has
     written to the socket `from_init`, or else with its own. PASSED_ON and SIGCHLD must be blocked."""
     os.set_blocking(from_init, False)
@@ -69,7 +69,7 @@ def be_waiter(init: int, from_init: int, command: int, launcher: int, stop_signa
                 signal.pidfd_send_signal(command, stop_signal if is_stop else received.si_signo)
 
 
-def be_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
+def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
     """Copy from INPUT to the terminal `master`, and from that to OUTPUT. End as the process `command` does. With
     `forwards_sigterm`, send that signal, which must be blocked, on to it."""
     os.set_blocking(master, False)

@@ -1,17 +1,28 @@
-"""The isolator that restricts device access and assigns GPUs.
+"""The isolator that restricts device access, and assigns the host's GPUs to containers.
 
-It runs after the isolator that creates the cgroup, and attaches the device filter to that cgroup. A container can open
-only the GPUs assigned to it. Assignments are persisted in one file per container, so they survive an agent restart.
+A GPU is a PCI function of class VGA or 3D controller whose driver provides device nodes. A container gets whole GPUs,
+as nodes in its /dev and rules in its device filter. Driver libraries must come from the image. `discover` reads sysfs
+and /dev under a given root, so tests can fake a host; `GpuPool` is pure.
 
-Mesos: isolators cgroups/devices, gpu/nvidia.
+The isolator runs after the one that creates the cgroup, and attaches the device filter to that cgroup. A container can
+open only the GPUs assigned to it. Assignments are persisted in one file per container, to survive an agent restart.
+
+Mesos: isolators cgroups/devices, gpu/nvidia. Kernel documents: Documentation/ABI/testing/sysfs-bus-pci,
+Documentation/gpu/drm-uapi.rst.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
+import re
+import stat
 import threading
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import Final
+
+import msgspec
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
@@ -20,7 +31,173 @@ from ..cgroups.cgroup import CgroupError
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
 from ..pipeline.records import Assigned, ContainerRecords
 from .filter import DEFAULT_RULES, DeviceRule, attach, program_of
-from .gpus import Gpu, GpuPool, NotEnoughGpus
+
+MAX_GPUS: Final = 64
+"""Maximum GPUs discovered per host. As of 2026, hosts have at most 16."""
+
+CLASSES: Final = ("0x0300", "0x0302")
+"""VGA-compatible and 3D controllers; the last two digits of sysfs' `class` are the programming interface."""
+
+NVIDIA: Final = "0x10de"
+_NVIDIA_SHARED: Final = ("nvidiactl", "nvidia-uvm", "nvidia-uvm-tools")
+"""Device nodes needed to use any Nvidia GPU."""
+
+_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
+_RENDER_OR_CARD: Final = re.compile(r"(card|renderD)\d+")
+
+
+class Node(msgspec.Struct, frozen=True, order=True):
+    """A character device of the host."""
+
+    path: str
+    major: int
+    minor: int
+
+
+class Gpu(msgspec.Struct, frozen=True):
+    """A GPU, identified by its PCI `address`. `nodes` are its own device nodes; `shared` ones serve several GPUs."""
+
+    address: str
+    vendor: str
+    device: str
+    nodes: tuple[Node, ...]
+    shared: tuple[Node, ...] = ()
+
+    @property
+    def devices(self) -> tuple[Node, ...]:
+        """For the container's /dev."""
+        return (*self.nodes, *self.shared)
+
+    @property
+    def rules(self) -> tuple[DeviceRule, ...]:
+        """For the container's device filter."""
+        return tuple(DeviceRule("c", n.major, n.minor, "rw") for n in self.devices)
+
+
+def discover(root: str = "/") -> tuple[Gpu, ...]:
+    """The usable GPUs, sorted by address, from /sys, /proc and /dev under `root`. A GPU without its own device node has
+    no usable driver and is skipped. Missing files are not an error."""
+    top = Path(root)
+    try:
+        names = sorted(name for name in os.listdir(top / "sys/bus/pci/devices") if _ADDRESS.fullmatch(name))  # noqa: PTH208
+    except OSError:
+        return ()
+    found: list[Gpu] = []
+    for address in names:
+        device = top / "sys/bus/pci/devices" / address
+        if _read(device / "class")[:6] not in CLASSES or len(found) >= MAX_GPUS:
+            continue
+        vendor = _read(device / "vendor")
+        nodes = _drm_nodes(top, device)
+        shared: list[Node] = []
+        if vendor == NVIDIA:
+            nvidia = _nvidia_node(top, address)
+            if nvidia is not None:
+                nodes.append(nvidia)
+                shared = [node for name in _NVIDIA_SHARED if (node := _node(top, f"/dev/{name}")) is not None]
+        if nodes:
+            found.append(Gpu(address, vendor, _read(device / "device"), tuple(sorted(nodes)), tuple(shared)))
+    return tuple(found)
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace").strip()
+    except OSError:
+        return ""
+
+
+def _drm_nodes(top: Path, device: Path) -> list[Node]:
+    """/dev/dri/card* and renderD* of this device."""
+    try:
+        names = sorted(name for name in os.listdir(device / "drm") if _RENDER_OR_CARD.fullmatch(name))  # noqa: PTH208
+    except OSError:
+        return []
+    return [
+        node for name in names if (node := _node(top, f"/dev/dri/{name}", device / "drm" / name / "dev")) is not None
+    ]
+
+
+def _nvidia_node(top: Path, address: str) -> Node | None:
+    """The node of an Nvidia GPU. The major number is 195; the driver reports the minor number in /proc."""
+    for line in _read(top / "proc/driver/nvidia/gpus" / address / "information").splitlines():
+        name, _, value = line.partition(":")
+        if name.strip() == "Device Minor" and value.strip().isdigit():
+            return _node(top, f"/dev/nvidia{value.strip()}")
+    return None
+
+
+def _node(top: Path, path: str, numbers: Path | None = None) -> Node | None:
+    """The node at `path`, or None. Its device numbers come from the file `numbers` or from the node itself."""
+    try:
+        status = (top / path.lstrip("/")).lstat()
+    except OSError:
+        return None
+    told = re.fullmatch(r"(\d+):(\d+)", _read(numbers)) if numbers is not None else None
+    if told is not None:
+        return Node(path, int(told[1]), int(told[2]))
+    if not stat.S_ISCHR(status.st_mode):
+        return None
+    return Node(path, os.major(status.st_rdev), os.minor(status.st_rdev))
+
+
+class NotEnoughGpus(Exception):
+    """Fewer GPUs are free than requested. The message gives the count and the owners of the rest."""
+
+
+class GpuPool:
+    """Tracks assignments of `gpus`. Pure: the agent persists them, and `recover` restores them."""
+
+    def __init__(self, gpus: Iterable[Gpu]) -> None:
+        #: All GPUs of this host, by address.
+        self._gpus = {gpu.address: gpu for gpu in gpus}
+        #: Address -> owning container. Never larger than `_gpus`.
+        self._owners: dict[str, str] = {}
+
+    @property
+    def free(self) -> int:
+        return len(self._gpus) - len(self._owners)
+
+    def held(self, container_id: str) -> tuple[Gpu, ...]:
+        """The container's GPUs, sorted by address."""
+        return tuple(self._gpus[a] for a in sorted(a for a, owner in self._owners.items() if owner == container_id))
+
+    def assign(self, container_id: str, count: int) -> tuple[Gpu, ...]:
+        """Give the container a total of `count` GPUs, lowest addresses first. Idempotent. If the count changes, the
+        container keeps as many of its GPUs as possible.
+
+        Raises InvalidInput for an invalid count, or NotEnoughGpus without changing anything.
+        """
+        if count < 0:
+            raise InvalidInput(f"gpus: {count} is no number of GPUs: use 0 or more")
+        held = [gpu.address for gpu in self.held(container_id)]
+        free = [address for address in sorted(self._gpus) if address not in self._owners]
+        if count - len(held) > len(free):
+            # The text names no other container, which may be another team's.
+            raise NotEnoughGpus(f"{count} GPUs wanted, {len(held) + len(free)} of {len(self._gpus)} can be had")
+        for address in held[count:]:
+            del self._owners[address]
+        for address in free[: max(0, count - len(held))]:
+            self._owners[address] = container_id
+        return self.held(container_id)
+
+    def release(self, container_id: str) -> None:
+        """Release the container's GPUs, if any."""
+        self._owners = {address: owner for address, owner in self._owners.items() if owner != container_id}
+
+    def recover(self, assigned: Mapping[str, Iterable[str]]) -> dict[str, tuple[str, ...]]:
+        """Restore the assignments (container -> addresses) after a restart. Returns, by container, the addresses that
+        were not restored because they no longer exist or are also recorded for another container."""
+        lost: dict[str, tuple[str, ...]] = {}
+        for container_id, addresses in assigned.items():
+            gone = []
+            for address in addresses:
+                if address not in self._gpus or self._owners.setdefault(address, container_id) != container_id:
+                    gone.append(address)
+            if gone:
+                lost[container_id] = tuple(gone)
+        return lost
+
 
 GPU_VARIABLE = "MESOS_ACTOR_GPUS"
 """The comma-separated PCI addresses of the container's GPUs."""
@@ -76,7 +253,7 @@ class DevicesIsolator(BaseIsolator):
         if not gpus:
             return Contribution()
         devices = {device.path: device for gpu in gpus for device in gpu.devices}
-        nodes = [[d.path, d.kind, d.major, d.minor, d.mode] for d in devices.values()]
+        nodes = [[d.path, "c", d.major, d.minor, 0o666] for d in devices.values()]
         variable = ",".join(gpu.address for gpu in gpus)
         return Contribution(env={GPU_VARIABLE: variable}, fields={"confine": {"devices": nodes}})
 

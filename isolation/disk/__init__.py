@@ -1,2 +1,2 @@
-"""Disk: measures sandboxes (`usage`, `projects`), enforces their limits (`isolator`), and monitors the host's free
+"""Disk: measures sandboxes (`usage`), enforces their limits (`isolator`), and monitors the host's free
 space (`fullness`, `space`)."""

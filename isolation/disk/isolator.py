@@ -15,10 +15,12 @@ Source: Mesos src/slave/containerizer/mesos/isolators/posix/disk.cpp, xfs/disk.c
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
+import stat
 import threading
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from pathlib import Path
 
@@ -29,21 +31,92 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer, Usage
 from ...protocol.ports import TimerHandle
-from ..pipeline.isolator import (
-    BaseIsolator,
-    Contribution,
-    Ending,
-    IsolatorContext,
-    IsolatorError,
-    Limitation,
-)
+from ..images.directory import Parts, Tree
+from ..inside import open_inside
+from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
 from ..pipeline.paths import sandbox_of, sandboxes_of
 from ..pipeline.records import ContainerRecords
-from .limit import disk_limitation
-from .projects import DiskProjects
+from .limit import HEADROOM_BYTES, ProjectIds, disk_limitation
 from .quota import ProjectQuotas
-from .scanner import Look, LoopSchedule, Round, Schedule, Target
-from .usage import DiskUsage
+from .usage import DiskUsage, Look, LoopSchedule, Round, Schedule, Target
+
+MAX_TRIES = 64
+"""Maximum ids tried to find one with no remaining usage."""
+MAX_DEPTH = 100
+"""Maximum directory depth of the files fetched into a sandbox, as in usage.py."""
+
+
+class DiskProjects:
+    """Manages the projects of sandboxes. The caller holds the isolator's lock."""
+
+    def __init__(self, quotas: ProjectQuotas, used: Iterable[int] = ()) -> None:
+        self._quotas = quotas
+        self._ids = ProjectIds(used=used)
+
+    def close(self) -> None:
+        self._quotas.close()
+
+    def add(self, sandbox: str, limit_bytes: int | None) -> int:
+        """Charge the sandbox's current and future files to a new project. The sandbox must not be in use yet. Returns
+        the project id, or 0 if all ids are taken or still have usage.
+
+        Raises OSError, with EDQUOT if the sandbox already exceeds the limit.
+        """
+        project = self._empty()
+        if project:
+            try:
+                self.limit(project, limit_bytes)
+                self.assign(sandbox, project)
+            except BaseException:
+                self.release(project)
+                raise
+        return project
+
+    def _empty(self) -> int:
+        for _ in range(MAX_TRIES):
+            project = self._ids.take()
+            if project is None:
+                return 0
+            if not self._quotas.used_bytes(project):
+                return project
+            self._ids.release(project)  # an uncollected sandbox is still charged to this id
+        return 0
+
+    def assign(self, sandbox: str, project: int) -> None:
+        """Assign the directory and the files already fetched into it to `project`."""
+        waiting: list[Parts] = [()]
+        with Tree(sandbox) as tree:
+            while waiting:
+                at = waiting.pop()
+                if len(at) > MAX_DEPTH:
+                    raise OSError(f"what was fetched is more than {MAX_DEPTH} directories deep: {sandbox}")
+                folder = tree.directory(at)
+                self._quotas.assign(folder, project)
+                for name in os.listdir(folder):  # noqa: PTH208
+                    mode = os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode
+                    if stat.S_ISDIR(mode):
+                        waiting.append((*at, name))
+                    elif stat.S_ISREG(mode):
+                        file = open_inside(folder, name, os.O_RDONLY | os.O_NONBLOCK)
+                        try:
+                            self._quotas.assign(file, project)
+                        finally:
+                            os.close(file)
+
+    def limit(self, project: int, limit_bytes: int | None) -> None:
+        """Set the hard quota to the limit plus headroom; None removes it. Raises OSError."""
+        self._quotas.set_limit(project, 0 if limit_bytes is None else limit_bytes + HEADROOM_BYTES)
+
+    def used_bytes(self, project: int) -> int:
+        """Return the project's usage. Raises OSError."""
+        return self._quotas.used_bytes(project)
+
+    def release(self, project: int) -> None:
+        """Release the project. Files left in the sandbox are no longer limited."""
+        with contextlib.suppress(OSError):
+            self._quotas.set_limit(project, 0)
+        self._ids.release(project)
+
 
 INTERVAL_S = 15.0
 """(Mesos: --container_disk_watch_interval, 15 s.)"""
@@ -67,7 +140,7 @@ class DiskRecord(msgspec.Struct, frozen=True):
     """Why the container was killed; empty if it was not."""
 
 
-class _Kept(msgspec.Struct):
+class _Tracked(msgspec.Struct):
     """A container that has a limit, or may get one: an executor grows with its tasks."""
 
     record: DiskRecord
@@ -98,7 +171,7 @@ class DiskIsolator(BaseIsolator):
         self._projects: DiskProjects | None = None
         self._lock = threading.Lock()
         #: Bounded by the containerizer's limit. The lock guards the map and its entries.
-        self._kept: dict[ContainerId, _Kept] = {}
+        self._tracked: dict[ContainerId, _Tracked] = {}
         self._timer: TimerHandle | None = None
         self._round: Round | None = None
 
@@ -108,8 +181,8 @@ class DiskIsolator(BaseIsolator):
         self._schedule = self._new_schedule()
         self._records.start()
         for record in self._records.read():
-            self._kept[record.container_id] = _Kept(record)
-        used = [kept.record.project for kept in self._kept.values() if kept.record.project]
+            self._tracked[record.container_id] = _Tracked(record)
+        used = [kept.record.project for kept in self._tracked.values() if kept.record.project]
         try:
             self._projects = DiskProjects(self._open_quotas(str(sandboxes_of(self._work_dir))), used)
         except (InvalidInput, OSError) as error:
@@ -136,9 +209,9 @@ class DiskIsolator(BaseIsolator):
         try:
             with self._lock:
                 record = DiskRecord(launch.container_id, os.fsencode(sandbox), wanted, wanted)
-                kept = self._kept[launch.container_id] = _Kept(record)
+                kept = self._tracked[launch.container_id] = _Tracked(record)
                 if self._projects is not None:
-                    kept.record = replace(record, project=self._projects.give(sandbox, wanted))
+                    kept.record = replace(record, project=self._projects.add(sandbox, wanted))
                 self._records.write(launch.container_id, kept.record)
         except OSError as error:
             reason = "full" if error.errno in _FULL else "spawn"
@@ -146,19 +219,19 @@ class DiskIsolator(BaseIsolator):
         return Contribution()
 
     def started(self, container_id: ContainerId, pid: int) -> None:
-        kept = self._kept.get(container_id)
+        kept = self._tracked.get(container_id)
         if kept is not None:
             kept.running = True
             if self._projects is not None and not kept.record.project:
                 self._watch.log("disk_not_counted", container=container_id, why="all project ids are in use")
-            self._look_later()
+            self._schedule_check()
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         wanted = launch.resources.disk_bytes() or None
         with self._lock:
-            kept = self._kept.get(container_id)
+            kept = self._tracked.get(container_id)
             if kept is None and wanted is not None:
-                kept = self._take_up(container_id, launch)
+                kept = self._track_running(container_id, launch)
             if kept is None or kept.record.wanted_bytes == wanted:
                 return
             limit = kept.record.limit_bytes
@@ -170,18 +243,18 @@ class DiskIsolator(BaseIsolator):
             counted = self._counted(kept)
             if counted is not None:
                 self._lower(kept, DiskUsage(counted, 0))
-        self._look_later()
+        self._schedule_check()
 
-    def _take_up(self, container_id: ContainerId, launch: LaunchContainer) -> _Kept:
+    def _track_running(self, container_id: ContainerId, launch: LaunchContainer) -> _Tracked:
         """Track a running container that had no limit. It already has files, so it is scanned and gets no project."""
         if not launch.framework_id:
             raise IsolatorError("spawn", "disk: it was launched without by a former life of the agent; launch it anew")
         sandbox = sandbox_of(self._work_dir, launch.framework_id, container_id)
-        kept = self._kept[container_id] = _Kept(DiskRecord(container_id, os.fsencode(sandbox), None, None))
+        kept = self._tracked[container_id] = _Tracked(DiskRecord(container_id, os.fsencode(sandbox), None, None))
         kept.running = True
         return kept
 
-    def _change(self, kept: _Kept, wanted: int | None, limit: int | None) -> None:
+    def _change(self, kept: _Tracked, wanted: int | None, limit: int | None) -> None:
         """Change the limit, completely or not at all. Raises OSError."""
         before = kept.record
         after = replace(before, wanted_bytes=wanted, limit_bytes=limit)
@@ -192,25 +265,25 @@ class DiskIsolator(BaseIsolator):
 
     # -- scanning ---------------------------------------------------------------------------------------------------
 
-    def _look_later(self, delay_s: float | None = None) -> None:
+    def _schedule_check(self, delay_s: float | None = None) -> None:
         with self._lock:
-            is_needed = any(map(self._is_watched, self._kept.values()))
+            is_needed = any(map(self._is_watched, self._tracked.values()))
         if is_needed and self._timer is None and self._round is None:
-            self._timer = self._schedule.call_later(self._interval_s if delay_s is None else delay_s, self._look)
+            self._timer = self._schedule.call_later(self._interval_s if delay_s is None else delay_s, self._start_round)
 
     @staticmethod
-    def _is_watched(kept: _Kept) -> bool:
+    def _is_watched(kept: _Tracked) -> bool:
         return kept.running and not kept.record.limitation and kept.record.wanted_bytes is not None
 
-    def _look(self) -> None:
+    def _start_round(self) -> None:
         self._timer = None
         with self._lock:
-            targets = [self._target(kept) for kept in self._kept.values() if self._is_watched(kept)]
+            targets = [self._target(kept) for kept in self._tracked.values() if self._is_watched(kept)]
         self._began_s = self._schedule.now_s()
         self._round = Round(targets)
-        self._schedule.on_thread(self._round.step, self._on_looked)
+        self._schedule.on_thread(self._round.step, self._on_checked)
 
-    def _target(self, kept: _Kept) -> Target:
+    def _target(self, kept: _Tracked) -> Target:
         record = kept.record
         kept.looks += 1
         counted = None
@@ -219,21 +292,21 @@ class DiskIsolator(BaseIsolator):
         assert record.wanted_bytes is not None
         return Target(record.container_id, os.fsdecode(record.sandbox), record.wanted_bytes, counted)
 
-    def _on_looked(self, looks: list[Look]) -> None:
+    def _on_checked(self, looks: list[Look]) -> None:
         for look in looks:
-            self._judge(look.container_id, look.usage)
+            self._check(look.container_id, look.usage)
         assert self._round is not None
         if not self._round.done:
-            self._schedule.on_thread(self._round.step, self._on_looked)
+            self._schedule.on_thread(self._round.step, self._on_checked)
             return
         self._round = None
         # Spend at most half of the time scanning, however large the sandboxes are.
         took_s = self._schedule.now_s() - self._began_s
-        self._look_later(max(self._interval_s - took_s, took_s))
+        self._schedule_check(max(self._interval_s - took_s, took_s))
 
-    def _judge(self, container_id: ContainerId, usage: DiskUsage) -> None:
+    def _check(self, container_id: ContainerId, usage: DiskUsage) -> None:
         with self._lock:
-            kept = self._kept.get(container_id)
+            kept = self._tracked.get(container_id)
             if kept is None or not self._is_watched(kept):
                 return
             kept.used_bytes = usage.used_bytes
@@ -242,10 +315,10 @@ class DiskIsolator(BaseIsolator):
             limitation = None if limit is None else disk_limitation(limit, usage)
             if limitation is None:
                 return
-            self._note(kept, limitation)
+            self._persist_limitation(kept, limitation)
         self._watch.limit(container_id, limitation)
 
-    def _lower(self, kept: _Kept, usage: DiskUsage) -> None:
+    def _lower(self, kept: _Tracked, usage: DiskUsage) -> None:
         """Lower the limit to the requested value if usage now fits."""
         wanted, limit = kept.record.wanted_bytes, kept.record.limit_bytes
         if wanted is None or wanted == limit or usage.incomplete or usage.used_bytes > wanted:
@@ -255,7 +328,7 @@ class DiskIsolator(BaseIsolator):
         except OSError as error:
             self._watch.log("disk_limit_not_lowered", "warning", container=kept.record.container_id, error=str(error))
 
-    def _note(self, kept: _Kept, limitation: Limitation) -> None:
+    def _persist_limitation(self, kept: _Tracked, limitation: Limitation) -> None:
         """Persist the limitation, because the agent may restart before it learns of the exit."""
         kept.record = replace(kept.record, limitation=limitation.text)
         try:
@@ -267,14 +340,14 @@ class DiskIsolator(BaseIsolator):
 
     def usage(self, usage: Usage) -> Usage:
         with self._lock:
-            kept = self._kept.get(usage.container_id)
+            kept = self._tracked.get(usage.container_id)
             if kept is None:
                 return usage
             counted = self._counted(kept)
             used = kept.used_bytes if counted is None else counted
             return replace(usage, disk_bytes=used, disk_limit_bytes=kept.record.limit_bytes or 0)
 
-    def _counted(self, kept: _Kept) -> int | None:
+    def _counted(self, kept: _Tracked) -> int | None:
         if self._projects is None or not kept.record.project:
             return None
         try:
@@ -284,7 +357,7 @@ class DiskIsolator(BaseIsolator):
 
     def ended(self, container_id: ContainerId) -> Ending:
         with self._lock:
-            kept = self._kept.get(container_id)
+            kept = self._tracked.get(container_id)
             if kept is None:
                 return Ending()
             kept.running = False
@@ -292,20 +365,20 @@ class DiskIsolator(BaseIsolator):
             if not kept.record.limitation and limit is not None and counted is not None:
                 limitation = disk_limitation(limit, DiskUsage(counted, 0))
                 if limitation is not None:
-                    self._note(kept, limitation)
+                    self._persist_limitation(kept, limitation)
             return Ending(Limitation("disk", kept.record.limitation) if kept.record.limitation else None)
 
     def cleanup(self, container_id: ContainerId) -> None:
         with self._lock:
-            kept = self._kept.get(container_id)
+            kept = self._tracked.get(container_id)
             if kept is None:
                 return
             self._records.remove(container_id)
-            del self._kept[container_id]
+            del self._tracked[container_id]
             if self._projects is not None and kept.record.project:
-                self._projects.take_back(kept.record.project)
+                self._projects.release(kept.record.project)
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         exists = set(kept)
         with self._lock:
-            return [container_id for container_id in self._kept if container_id not in exists]
+            return [container_id for container_id in self._tracked if container_id not in exists]

@@ -29,8 +29,7 @@ from ...runtime.reserve import Reserve, is_full, remedy
 from ..pipeline.paths import sandbox_of
 from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
 from .limit import shown_name, shown_size
-from .scanner import Look, LoopSchedule, Round, Schedule, Target
-from .usage import DiskUsage
+from .usage import DiskUsage, Look, LoopSchedule, Round, Schedule, Target
 
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""
@@ -83,7 +82,7 @@ class DiskSpacePort:
         self._last_s = self._schedule.now_s()
         self._reserve_s = self._last_s
         self._reserve_whole = self._reserve.take()
-        self._look()
+        self._check()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
@@ -94,7 +93,7 @@ class DiskSpacePort:
             self._refused = self._asked = True
             if self._timer is not None:
                 self._timer.cancel()
-            self._look()
+            self._check()
 
     def on_flush(self) -> None:
         """Nothing is buffered."""
@@ -109,7 +108,7 @@ class DiskSpacePort:
 
     # -- the file system --------------------------------------------------------------------------------------------
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         if self._closed:
             return
         wait_s = FULL_LOOK_S
@@ -121,36 +120,36 @@ class DiskSpacePort:
         else:
             self._refused = self._refused and self._is_full(self._work_dir)
             for listener in self.low_bytes:
-                self._tell_space(listener, now)
+                self._report_space(listener, now)
             self._asked = False
             if not any(self._lacking.values()):
                 self._keep_reserve(now_s)
                 wait_s = next_look_s(now, self._last, max(now_s - self._last_s, 0.001), max(self.low_bytes.values()))
             elif self._refused or not (now.free_bytes and (now.free_inodes or not now.inodes)):
                 # Besides our store, the launcher needs space to record task exits.
-                self._give_up_some()
+                self._release_reserve()
                 self._reserve_s = now_s + RESERVE_AGAIN_S  # do not take the released space back immediately
             self._last, self._last_s = now, now_s
-        self._tell_read_only(self._reserve.read_only)
-        self._timer = self._outlet.call_later(int(wait_s * 1_000_000), self._look)
+        self._report_read_only(self._reserve.read_only)
+        self._timer = self._outlet.call_later(int(wait_s * 1_000_000), self._check)
 
-    def _tell_space(self, listener: Address, now: Space) -> None:
+    def _report_space(self, listener: Address, now: Space) -> None:
         was = self._lacking.get(listener, "")
         what, missing = lacking(now, self.low_bytes[listener], was)
         if self._refused and not what:
             what, missing = "space", now.free_bytes // LOW_SHARE  # the space left under a quota is not reported
         self._lacking[listener] = what
         if what or was or self._asked:
-            self._outlet.send(listener, _told(self._work_dir, now, what, missing))
+            self._outlet.send(listener, _space_report(self._work_dir, now, what, missing))
 
-    def _tell_read_only(self, read_only: bool) -> None:
+    def _report_read_only(self, read_only: bool) -> None:
         if read_only != self._read_only:
             self._read_only = read_only
             text = f"{self._work_dir}: {remedy(read_only)}" if read_only else ""
             for listener in self.low_bytes:
                 self._outlet.send(listener, ReportCondition("disk-read-only", text, blocks_launches=True))
 
-    def _give_up_some(self) -> None:
+    def _release_reserve(self) -> None:
         if self._reserve.give_up():
             self._reserve_whole = False
             self._outlet.log("reserve_given_up", "warning", pieces_left=self._reserve.pieces)
@@ -177,14 +176,14 @@ class DiskSpacePort:
             targets.append(Target(container_id, sandbox, 0))
         self._found, self._sandboxes = [], {one.container_id: one.sandbox for one in targets}
         self._round = Round(targets)
-        self._schedule.on_thread(self._round.step, lambda looks: self._on_looked(sender, looks))
+        self._schedule.on_thread(self._round.step, lambda looks: self._on_measured(sender, looks))
 
-    def _on_looked(self, sender: Address, looks: list[Look]) -> None:
+    def _on_measured(self, sender: Address, looks: list[Look]) -> None:
         for name, usage in looks:
             self._found.append(_size(name, usage, self.download_bytes(Path(self._sandboxes[name]))))
         assert self._round is not None
         if not self._round.done:
-            self._schedule.on_thread(self._round.step, lambda more: self._on_looked(sender, more))
+            self._schedule.on_thread(self._round.step, lambda more: self._on_measured(sender, more))
             return
         self._round = None
         self._outlet.send(sender, SandboxSizes(tuple(self._found)))
@@ -200,7 +199,7 @@ def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int) -> S
     return SandboxSize(container_id, used_bytes, usage.entries, text)
 
 
-def _told(work_dir: Path, now: Space, what: Lacking, missing: int) -> DiskSpace:
+def _space_report(work_dir: Path, now: Space, what: Lacking, missing: int) -> DiskSpace:
     if what == "inodes":
         text = f"the disk of {work_dir} is full: {now.free_inodes} of {now.inodes} inodes are free"
         return DiskSpace(now.free_bytes, 0, what, missing, text)

@@ -21,14 +21,11 @@ from ...protocol.ports import Outlet
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import checkpointed
 from ...protocol.senders import Sender, may_send
+from ...runtime.store import sync_directory
+from ..inside import remove_tree
 from ..pipeline.threads import Threads
-from ..pipeline.volume_paths import directory_of
-from ..removal import remove_tree
-from .limit import (
-    FIRST_VOLUME_PROJECT,
-    HEADROOM_BYTES,
-    LAST_VOLUME_PROJECT,
-)
+from ..pipeline.volumes import directory_of
+from .limit import FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
 from .quota import ProjectQuotas, QuotaError
 from .usage import measured
 
@@ -87,11 +84,11 @@ class VolumesPort:
                 for folder in (*reversed(path.parents[:3]), path):  # not the disk itself, which must exist
                     if not folder.is_dir():
                         folder.mkdir(mode=0o700 if folder == path else 0o711)
-                        _sync(folder.parent)
+                        sync_directory(folder.parent)
             elif os.path.lexists(path):
                 if not remove_tree(path, lambda: self._is_closed):
                     return VolumeTended(request, f"{path} cannot be removed")
-                _sync(path.parent)
+                sync_directory(path.parent)
         except (InvalidInput, OSError) as error:
             return VolumeTended(request, str(error))
         return VolumeTended(request)
@@ -128,11 +125,3 @@ def _limit(path: Path, size_bytes: int) -> None:
                         quotas.assign(descriptor, project)
         finally:
             os.close(descriptor)
-
-
-def _sync(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

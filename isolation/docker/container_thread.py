@@ -24,21 +24,16 @@ from ...protocol.messages.values import Volume
 from ...protocol.ownership import TRUSTED
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 from ..disk.block_device import NoDisk, disk_for
-from ..images.disk import open_regular
 from ..images.errors import ImageError
+from ..images.source import open_regular
 from ..inside import real_path
 from ..output.files import STREAMS, written_bytes
 from ..pipeline.command import CommandError, owner_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
-from ..pipeline.fetch_target import FetchError
+from ..pipeline.helper_process import FetchError
+from ..pipeline.isolator import IsolatorError
 from .engine import Engine, EngineError
-from .spec import (
-    create_parameters,
-    mounted_secrets,
-    persistent_mounts,
-    spec_of,
-    volume_error,
-)
+from .spec import create_parameters, mounted_secrets, persistent_mounts, spec_of, volume_error
 
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""
@@ -48,14 +43,6 @@ READ_AGAIN_BYTES = 16 << 20
 """A longer log is not reread after the exit, because the engine would resend all of it."""
 NOBODY = 65_534
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
-
-
-class LaunchFailed(Exception):
-    """The launch failed. `reason` is a ContainerFailed reason."""
-
-    def __init__(self, reason: str, text: str) -> None:
-        super().__init__(text)
-        self.reason = reason
 
 
 class WatchOptions(msgspec.Struct, frozen=True):
@@ -69,7 +56,7 @@ class WatchOptions(msgspec.Struct, frozen=True):
 
 class ContainerThread:
     """Manages one container; `launch` is None if it was recovered after an agent restart. `tell(kind, what)` reports
-    `started` and `ended` with an EngineState, `failed` with a LaunchFailed, and `removed` if the engine lost it."""
+    `started` and `ended` with an EngineState, `failed` with a IsolatorError, and `removed` if the engine lost it."""
 
     def __init__(
         self,
@@ -106,12 +93,12 @@ class ContainerThread:
         try:
             with closing(self._open()) as self._engine:
                 self._watch(self._prepare() if self._launch is not None else self._name)
-        except LaunchFailed as failed:
+        except IsolatorError as failed:
             self._tell("failed", failed)
         except EngineError as error:
-            self._tell("failed", LaunchFailed("spawn", str(error)))
+            self._tell("failed", IsolatorError("spawn", str(error)))
         except Exception as error:  # noqa: BLE001 - a bug of ours must not leave the launch without an answer
-            self._tell("failed", LaunchFailed("spawn", f"internal error in the container's thread: {error!r}"))
+            self._tell("failed", IsolatorError("spawn", f"internal error in the container's thread: {error!r}"))
 
     # -- preparation ------------------------------------------------------------------------------------------------
 
@@ -143,12 +130,12 @@ class ContainerThread:
                 self._stop_if_cancelled(engine_id)
                 self._start(engine_id)
         except (CommandError, ImageError, NoDisk) as error:
-            raise LaunchFailed("full" if getattr(error, "full", False) else "spawn", str(error)) from None
+            raise IsolatorError("full" if getattr(error, "full", False) else "spawn", str(error)) from None
         except FetchError as error:
-            raise LaunchFailed("fetch-full" if error.full else "fetch", str(error)) from None
+            raise IsolatorError("fetch-full" if error.full else "fetch", str(error)) from None
         except EngineError as error:
             text = f"image: {error}" if error.kind == "image" else str(error)
-            raise LaunchFailed("fetch" if error.kind == "image" else "spawn", text) from None
+            raise IsolatorError("fetch" if error.kind == "image" else "spawn", text) from None
         return engine_id
 
     def _fetch(self, launch: LaunchContainer) -> None:
@@ -175,14 +162,14 @@ class ContainerThread:
         on_disk = reference.transport == DOCKER_ARCHIVE
         if on_disk and launch.is_of_a_team and launch.principal not in TRUSTED:
             # The engine takes the names in a tarball for all its users, so they could replace another team's image.
-            raise LaunchFailed("fetch", "image: a team cannot load a tarball into Docker Engine; use a registry")
+            raise IsolatorError("fetch", "image: a team cannot load a tarball into Docker Engine; use a registry")
         name = reference.tag if on_disk else str(reference)
         if reference.digest:
             name = f"{reference.registry}/{reference.repository}@{reference.digest}"
         if spec.pull != "always" and name and self._engine.has_image(name):
             return name
         if spec.pull == "never":
-            raise LaunchFailed("fetch", f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
+            raise IsolatorError("fetch", f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
         while not self._pulls.acquire(timeout=0.2):
             self._stop_if_cancelled()
         try:
@@ -209,7 +196,7 @@ class ContainerThread:
             try:
                 real = real_path(volume.host_path)
             except OSError as error:
-                raise LaunchFailed("sandbox", f"volume: 'host_path' {volume.host_path!r}: {error.strerror}") from None
+                raise IsolatorError("sandbox", f"volume: 'host_path' {volume.host_path!r}: {error.strerror}") from None
             problem = volume_error(msgspec.structs.replace(volume, host_path=real), self._options.volume_roots)
             if problem is None and not os.path.lexists(real):
                 problem = f"volume: 'host_path' {volume.host_path!r} does not exist on this host"
@@ -219,16 +206,16 @@ class ContainerThread:
                     " before Docker Engine mounts it; mount that directory itself, or use the type 'linux'"
                 )
             if problem is not None:
-                raise LaunchFailed("sandbox", problem)
+                raise IsolatorError("sandbox", problem)
             mount["Source"] = real
 
     def _check_named(self, volume: Volume) -> None:
         """The engine would silently create a missing volume as an empty local one."""
         driver = self._engine.volume_driver(volume.name)
         if not driver:
-            raise LaunchFailed("sandbox", f"volume: {volume.name!r} is not on this host; run `docker volume create`")
+            raise IsolatorError("sandbox", f"volume: {volume.name!r} is not on this host; run `docker volume create`")
         if volume.driver and volume.driver not in (driver, driver.removesuffix(":latest")):
-            raise LaunchFailed("sandbox", f"volume: {volume.name!r} has the driver {driver!r}, not {volume.driver!r}")
+            raise IsolatorError("sandbox", f"volume: {volume.name!r} has the driver {driver!r}, not {volume.driver!r}")
 
     def _create(self, parameters: dict[str, Any]) -> str:
         try:
@@ -250,12 +237,12 @@ class ContainerThread:
         if self.cancelled.is_set() or self.closed.is_set():
             if engine_id:
                 self._engine.remove(engine_id)
-            raise LaunchFailed("cancelled", "cancelled")
+            raise IsolatorError("cancelled", "cancelled")
 
     # -- while it runs ----------------------------------------------------------------------------------------------
 
     def _watch(self, engine_id: str) -> None:
-        state = self._until_told(lambda: self._engine.inspect(engine_id))
+        state = self._retry(lambda: self._engine.inspect(engine_id))
         if state is None:
             return
         self._tell("started", state)
@@ -263,10 +250,10 @@ class ContainerThread:
         for log in logs:
             log.start()
         while state is not None and not state.has_ended:
-            self._until_told(lambda: self._engine.wait(engine_id))
+            self._retry(lambda: self._engine.wait(engine_id))
             if self.closed.is_set():
                 return
-            state = self._until_told(lambda: self._engine.inspect(engine_id))
+            state = self._retry(lambda: self._engine.inspect(engine_id))
         for log in logs:
             self._await_output(log)
         if state is not None:
@@ -277,7 +264,7 @@ class ContainerThread:
         while log.is_alive() and not self.killed.is_set() and time.monotonic() < self._copied_s + LOG_DRAIN_S:
             log.join(LOG_DRAIN_S)
 
-    def _until_told(self, ask: Callable[[], Any]) -> Any:
+    def _retry(self, ask: Callable[[], Any]) -> Any:
         """Retry `ask` until the engine responds. Returns None if the container no longer exists."""
         while not self.closed.is_set():
             try:

@@ -10,9 +10,11 @@ grace period, unless `init` is enabled.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,24 +39,100 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.validation.team_limits import default_pids
-from ..pipeline.answers import NEVER_RAN, NOT_KNOWN, recovered_of
 from ..pipeline.command import CommandError, as_host_user
-from ..pipeline.exit_reports import EXIT_REPEAT_US, ExitReporter
+from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
+from ..pipeline.isolator import IsolatorError
 from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
+from ..pipeline.threads import Threads
 from ..pipeline.usage import measure
-from .container_thread import FULL_ERRNOS, ContainerThread, LaunchFailed, WatchOptions
-from .engine import Engine, open_engine
-from .limits import engine_update
-from .spec import (
-    CONTAINER_LABEL,
-    FRAMEWORK_LABEL,
-    EngineState,
-    agent_key,
-    engine_name,
-    exited_of,
-)
-from .threads import EngineCalls
+from .container_thread import FULL_ERRNOS, ContainerThread, WatchOptions
+from .engine import Engine, EngineError, open_engine
+from .spec import CONTAINER_LABEL, FRAMEWORK_LABEL, EngineState, agent_key, engine_name, engine_update, exited_of
+
+CALL_THREADS = 8
+
+
+class EngineCalls:
+    """The thread pool for engine calls; create it on the loop. `refused` is called on the loop for permanent errors."""
+
+    def __init__(self, open_engine: Callable[[], Engine], pause_s: float, refused: Callable[[str, str], None]) -> None:
+        self._open = open_engine
+        self._pause_s = pause_s
+        self._refused = refused
+        self._own = threading.local()
+        self._opened: list[Engine] = []
+        self.closed = threading.Event()
+        self._threads = Threads(asyncio.get_running_loop(), CALL_THREADS, "docker-call", self.closed.is_set)
+
+    def close(self) -> None:
+        """Shut down without waiting. Connections are closed when the calls in progress finish."""
+        self.closed.set()
+        threading.Thread(target=self._end, name="docker-end", daemon=True).start()
+
+    def _end(self) -> None:
+        self._threads.close(wait=True)
+        for engine in self._opened:
+            engine.close()
+
+    def on_thread(self, call: Callable[[], None]) -> None:
+        self._threads.run(call)
+
+    def on_loop(self, call: Callable[[], None]) -> None:
+        """Schedule `call` on the loop from any thread. Does nothing after `close`."""
+        if not self._threads.on_loop(call):
+            self.closed.set()
+
+    def later(self, what: str, call: Callable[[Engine], None]) -> None:
+        """Run `call` on a thread, retrying while the engine is unreachable."""
+
+        def work() -> None:
+            while not self.closed.is_set():
+                try:
+                    call(self._engine())
+                    return
+                except EngineError as error:
+                    if error.kind != "away":
+                        self.on_loop(partial(self._refused, what, str(error)))
+                        return
+                    self.closed.wait(self._pause_s)
+
+        self.on_thread(work)
+
+    def list(self, key: str, found: Callable[[dict[str, EngineState]], None], away: Callable[[str], None]) -> None:
+        """Pass the containers labelled `key` to `found`, by engine id. Retries, and passes each error to `away`."""
+
+        def work() -> None:
+            while not self.closed.is_set():
+                try:
+                    self.on_loop(partial(found, self._states(key)))
+                    return
+                except EngineError as error:
+                    self.on_loop(partial(away, f"Docker Engine: {error}"))
+                    self.closed.wait(self._pause_s)
+
+        self.on_thread(work)
+
+    def _engine(self) -> Engine:
+        """The calling thread's connection."""
+        if not hasattr(self._own, "engine"):
+            self._own.engine = self._open()
+            self._opened.append(self._own.engine)
+        engine: Engine = self._own.engine
+        return engine
+
+    def _states(self, key: str) -> dict[str, EngineState]:
+        engine = self._engine()
+        engine.ping()
+        states = {}
+        for engine_id in engine.listed(key):
+            try:
+                states[engine_id] = engine.inspect(engine_id)
+            except EngineError as error:
+                if error.kind != "missing":
+                    raise
+        return states
+
 
 MAX_PULLS = 4
 """Images fetched at the same time; the others wait."""
@@ -128,13 +206,13 @@ class DockerContainerizer:
     def start(self, outlet: Outlet) -> None:
         """List the engine's containers. Retries while the engine is unreachable; launches fail meanwhile."""
         self._outlet = outlet
-        self._ends = ExitReporter(outlet, self._exits, self._exit_repeat_us)
+        self._reporter = ExitReporter(outlet, self._exits, self._exit_repeat_us)
         make_sandboxes(self._work_dir)
         self._calls = EngineCalls(self._open, self._options.pause_s, self._on_refused)
         self._calls.list(self._key, self._on_listed, self._on_away)
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if self._ends.handler_of(sender, principal, message, self._HANDLERS) is not None:
+        if self._reporter.handler_of(sender, principal, message, self._HANDLERS) is not None:
             self._take(message)
 
     def _take(self, message: Message) -> None:
@@ -153,7 +231,7 @@ class DockerContainerizer:
     def close(self) -> None:
         """Disconnect from the engine. The containers keep running."""
         self._calls.close()
-        self._ends.close()
+        self._reporter.close()
         for container in self._containers.values():
             if container.watch is not None:
                 container.watch.closed.set()
@@ -189,15 +267,15 @@ class DockerContainerizer:
 
     def _on_launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
-        failed = self._ends.failed(container_id)
+        failed = self._reporter.failed(container_id)
         known = self._containers.get(container_id)
         if failed is not None:
-            self._ends.tell(failed)
+            self._reporter.send(failed)
         elif known is not None:
             if known.state is not None:
-                self._ends.tell(ContainerStarted(container_id, known.state.pid))
+                self._reporter.send(ContainerStarted(container_id, known.state.pid))
             if known.exit is not None:
-                self._ends.tell(known.exit)
+                self._reporter.send(known.exit)
         elif len(self._containers) >= MAX_CONTAINERS:
             self._fail(container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, its bound")
         else:
@@ -245,7 +323,7 @@ class DockerContainerizer:
 
     def _fail(self, container_id: ContainerId, reason: str, text: str) -> None:
         self._containers.pop(container_id, None)
-        self._ends.tell_failed(container_id, reason, text)
+        self._reporter.report_failure(container_id, reason, text)
 
     # -- events from container threads ------------------------------------------------------------------------------
 
@@ -260,18 +338,17 @@ class DockerContainerizer:
             first = container.state is None
             container.state = what
             if first:
-                self._ends.tell(ContainerStarted(container_id, what.pid))
+                self._reporter.send(ContainerStarted(container_id, what.pid))
             limits, container.update = container.update, None
             if limits is not None:
                 self._calls.later(f"limits for {container_id}", lambda engine: engine.update(what.engine_id, limits))
             if container.killed:
                 self._signal(container_id, container)
         elif kind == "failed" and what.reason != "cancelled":
-            assert isinstance(what, LaunchFailed)
+            assert isinstance(what, IsolatorError)
             name = engine_name(self._key, container_id)
-            self._calls.later(
-                "remove", lambda engine: engine.remove(name)
-            )  # the engine may have created it before the connection was lost
+            # The engine may have created it before the connection was lost.
+            self._calls.later("remove", lambda engine: engine.remove(name))
             self._fail(container_id, what.reason, str(what))
         elif kind == "ended":
             self._ended(container, exited_of(container_id, what, container.killed))
@@ -287,7 +364,7 @@ class DockerContainerizer:
             text = "; ".join(text for text in texts if text)
             exited = replace(exited, killed=False, text=text, limitation=container.limited.limitation)
         container.exit = exited
-        self._ends.tell_end(exited)
+        self._reporter.report_exit(exited)
 
     def _exits(self) -> Iterable[ContainerExited]:
         return (container.exit for container in self._containers.values() if container.exit and not container.orphan)
@@ -315,11 +392,11 @@ class DockerContainerizer:
         container_id = message.container_id
         container = self._containers.get(container_id)
         if container is None:
-            failed = self._ends.failed(container_id)
-            self._ends.tell(failed or ContainerExited(container_id, killed=True, text=NOT_KNOWN))
+            failed = self._reporter.failed(container_id)
+            self._reporter.send(failed or ContainerExited(container_id, killed=True, text=NOT_KNOWN))
             return
         if container.exit is not None:
-            self._ends.tell(container.exit)
+            self._reporter.send(container.exit)
             return
         if not message.limitation:
             container.limited = None  # an explicit kill takes precedence over an earlier limit violation
@@ -358,7 +435,7 @@ class DockerContainerizer:
         self._calls.later(f"{signal} for {container_id}", lambda engine: engine.kill(engine_id, signal))
 
     def _on_forget(self, message: ForgetContainer) -> None:
-        self._ends.forget(message.container_id)
+        self._reporter.forget(message.container_id)
         container = self._containers.get(message.container_id)
         if container is None:
             return
@@ -391,8 +468,8 @@ class DockerContainerizer:
             if known is not None and not known.orphan and (known.state is not None or known.exit is not None):
                 pid = known.state.pid if known.state is not None else 0
                 found.append(recovered_of(container_id, pid, known.exit))
-        self._ends.tell(ContainersRecovered(tuple(found)))
-        self._ends.repeat_later()
+        self._reporter.send(ContainersRecovered(tuple(found)))
+        self._reporter.repeat_later()
 
     def _adopt(self, container_id: ContainerId, state: EngineState, wanted: bool) -> None:
         framework_id = FrameworkId(state.labels.get(FRAMEWORK_LABEL, ""))
@@ -433,7 +510,7 @@ class DockerContainerizer:
 
     def _on_measure(self, message: MeasureContainers) -> None:
         if self._measuring >= MAX_MEASUREMENTS_WAITING:
-            self._ends.tell(ContainerUsage((), message.operation_id))
+            self._reporter.send(ContainerUsage((), message.operation_id))
             return
         pids = {
             container_id: container.state.pid
@@ -456,11 +533,11 @@ class DockerContainerizer:
 
     def _on_measured(self, usage: ContainerUsage) -> None:
         self._measuring -= 1
-        self._ends.tell(usage)
+        self._reporter.send(usage)
 
     def _on_write(self, message: WriteFile) -> None:
         text = "containers of type docker have an empty standard input; run it in one of type linux, or without one"
-        self._ends.tell(FileData(message.operation_id, 0, 0, error=text, closed=True))
+        self._reporter.send(FileData(message.operation_id, 0, 0, error=text, closed=True))
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,

@@ -10,9 +10,7 @@ from typing import Any, NamedTuple
 
 from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.exec_sessions import (
-    SpawnExec,
-)
+from ...protocol.messages.exec_sessions import SpawnExec
 from ...protocol.validation.container import DOCKER
 from ...transport.descriptors import inherited
 from ..cgroups.host import cgroup_of
@@ -20,10 +18,9 @@ from ..cgroups.tree import is_cgroup_of
 from ..confinement.namespaces import KINDS
 from ..docker import spec
 from ..launcher.process_tree import children_of, marker_of, stat_of
-from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, owner_of
-from ..pipeline.exec_contexts import ExecContext, ExecContexts
+from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of
 from ..pipeline.paths import directory_name, sandbox_of
-from ..pipeline.rlimits import limits_of
+from ..pipeline.records import ExecContext, ExecContexts
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}
 """Kinds of namespaces that have another name in /proc."""

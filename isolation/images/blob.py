@@ -10,12 +10,12 @@ import zlib
 from collections.abc import Callable
 from typing import IO, cast
 
+import msgspec
 import zstandard
 
 from ...protocol.validation.image_reference import is_digest
 from .errors import ImageError
 from .tar import BLOCK_BYTES, Source
-from .unpack import UnpackLimits
 
 MAX_WINDOW_BYTES = 1 << 27
 """Memory limit for zstd and xz: 128 MiB, as in the zstd command. `xz -9` needs 65 MiB."""
@@ -53,6 +53,20 @@ def checked_digest(digest: str, what: str) -> str:
     if not is_digest(digest):
         raise ImageError(f"{what}: {digest[:80]!r} is not a sha256 or sha512 digest")
     return digest
+
+
+class UnpackLimits(msgspec.Struct, frozen=True):
+    """Limits for one layer. A layer that exceeds any of them is rejected."""
+
+    max_bytes: int = 16 << 30
+    """Unpacked size (pipeline/fetch.py has the same limit for a sandbox)."""
+    max_entries: int = 1_000_000
+    max_depth: int = 100
+    """Directory depth."""
+    max_ratio: int = 200
+    """Compression ratio, checked above `ratio_floor_bytes`. Real layers reach about 20; gzip's maximum is 1,032."""
+    ratio_floor_bytes: int = 2 << 30
+    """Large, because databases, disk images and /var/log/lastlog preallocate space with zeros."""
 
 
 class Blob:

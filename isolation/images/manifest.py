@@ -1,14 +1,31 @@
-"""Parses and validates image manifests, indexes and configurations. Pure. Invalid input raises ImageError.
+"""Parses image manifests, indexes and configurations, selects this host's, and decides how a command runs in it.
+
+An index has an image for each platform. An architecture's *variants* are levels that include those before them:
+`amd64/v3` is x86-64-v3 and needs AVX2, `arm/v7` needs a processor of ARMv7 or newer. Source: OCI image-spec
+image-index.md ("Platform Variants"); the x86-64 psABI, "Micro-Architecture Levels"; containerd's platforms package for
+what an empty variant means.
+
+As in `docker run`, the task's arguments replace the image's Cmd and follow its Entrypoint, and the task's environment
+overrides the image's. A task entrypoint replaces both Entrypoint and Cmd. So does a shell command, which runs in the
+image's /bin/sh (Mesos: isolators/docker/runtime.cpp, "shell=1").
 
 Source: OCI image-spec manifest.md, image-index.md, config.md; Docker's "Image Manifest Version 2, Schema 2".
 """
 
 from __future__ import annotations
 
+import platform
+import posixpath
+import re
+import signal
+from collections.abc import Sequence
+from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
+from ...protocol.messages.values import Command
+from ..pipeline.command import CommandError
 from .blob import checked_digest
 from .errors import ImageError
 
@@ -172,3 +189,185 @@ def parse_config(data: bytes, what: str) -> ImageConfig:
         config.architecture,
         tuple(volumes),
     )
+
+
+_ARCHITECTURES = {
+    "x86_64": ("amd64", ""),
+    "i686": ("386", ""),
+    "i586": ("386", ""),
+    "aarch64": ("arm64", ""),
+    "armv8l": ("arm", "v8"),
+    "armv7l": ("arm", "v7"),
+    "armv6l": ("arm", "v6"),
+    "armv5tel": ("arm", "v5"),
+    "loongarch64": ("loong64", ""),
+}
+"""Kernel machine name -> Go's architecture and variant names, where they differ."""
+_PLAIN_LEVEL = {"amd64": 1.0, "arm": 7.0, "arm64": 8.0}
+"""The level assumed for an image without a variant."""
+_VARIANT = re.compile(r"v(\d{1,2}(?:\.\d{1,2})?)", re.ASCII).fullmatch
+
+_X86_LEVELS = (
+    ("v2", {"cx16", "lahf_lm", "popcnt", "pni", "sse4_1", "sse4_2", "ssse3"}),
+    ("v3", {"abm", "avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "movbe", "xsave"}),
+    ("v4", {"avx512bw", "avx512cd", "avx512dq", "avx512f", "avx512vl"}),
+)
+"""Each level with the processor flags (Linux names) that it adds to the previous one."""
+
+
+def own_platform() -> Platform:
+    """This host's platform, with the highest level that its processor supports."""
+    machine = platform.machine()
+    architecture, variant = _ARCHITECTURES.get(machine, (machine, ""))
+    if architecture == "amd64":
+        variant = x86_level(Path("/proc/cpuinfo").read_text(errors="replace"))
+    return Platform(architecture, "linux", variant)
+
+
+def x86_level(cpuinfo: str) -> str:
+    """`v1` to `v4`, by the flags of the first processor in /proc/cpuinfo."""
+    line = next((line for line in cpuinfo.splitlines() if line.startswith("flags")), "")
+    flags = set(line.partition(":")[2].split())
+    level = "v1"
+    for name, needed in _X86_LEVELS:
+        if not needed <= flags:
+            break
+        level = name
+    return level
+
+
+def _level(named: Platform) -> float:
+    """The variant's numeric level. Infinite for an unrecognized variant, because host support is unknown."""
+    found = _VARIANT(named.variant)
+    if found is not None:
+        return float(found[1])
+    return float("inf") if named.variant else _PLAIN_LEVEL.get(named.architecture, 0.0)
+
+
+def choose(entries: tuple[Descriptor, ...], own: Platform, what: str) -> Descriptor:
+    """Choose the first image with the highest level that `own` supports. An image without a platform matches any host.
+    Raises ImageError listing the available platforms."""
+    images = [entry for entry in entries if entry.media_type in ("", *INDEXES, *MANIFESTS)]
+    fitting = []
+    for entry in images:
+        named = entry.platform or Platform(own.architecture, own.os)
+        same = (named.architecture, named.os) == (own.architecture, own.os)
+        if same and _level(named) <= _level(own):
+            fitting.append((_level(named), entry))
+    if fitting:
+        return max(fitting, key=lambda found: found[0])[1]
+    known = sorted({_text(entry.platform) for entry in images if entry.platform is not None})
+    raise ImageError(f"{what}: no image for {_text(own)}; it has {', '.join(known[:20]) or 'none'}")
+
+
+def _text(named: Platform) -> str:
+    return "/".join(filter(None, (named.os, named.architecture, named.variant)))
+
+
+DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Docker's default, for images that set no PATH."""
+MAX_ID = (1 << 32) - 2
+
+
+class ImageRun(msgspec.Struct, frozen=True):
+    """The command to execute in the image's root."""
+
+    argv: tuple[str, ...]
+    env: dict[str, str]
+    working_dir: str
+    """An absolute path in the image; `/` by default. Created if missing, as Docker does."""
+    user: str
+    """The user as given by the image or task; see `resolve_user`."""
+    volumes: tuple[str, ...]
+    """The absolute paths of the image's VOLUME directories. Created if missing."""
+    stop_signal: int
+    """The number of the signal that stops the image's program; 0 for the default, SIGTERM."""
+
+
+class ImageUser(msgspec.Struct, frozen=True):
+    """A user account in an image."""
+
+    uid: int
+    gid: int
+    groups: tuple[int, ...]
+    home: str
+
+
+def run_in_image(command: Command, image: ImageConfig) -> ImageRun:
+    """Merge `command` with `image`. Raises CommandError if neither specifies a program, or for an unknown
+    stop signal."""
+    own = None if command.container is None else command.container.entrypoint
+    if command.shell:
+        argv = ("/bin/sh", "-c", *command.argv)
+    elif own is not None:
+        argv = (*own, *command.argv)
+    else:
+        # ENTRYPOINT [""] removes the entrypoint of a base image.
+        argv = (() if image.entrypoint == ("",) else image.entrypoint) + (command.argv or image.cmd)
+    if not argv or not argv[0]:
+        raise CommandError("command.argv: is empty, and the image names no program either; name one")
+    env = {"PATH": DEFAULT_PATH}
+    for item in image.env:
+        name, equals, value = item.partition("=")
+        if name and equals:
+            env[name] = value
+    env.update(command.env)
+    volumes = tuple(map(_absolute, image.volumes))
+    stop_signal = 0 if command.shell else _stop_signal(image.stop_signal)  # a shell would not pass it on
+    return ImageRun(argv, env, _absolute(image.working_dir), command.user or image.user, volumes, stop_signal)
+
+
+def _absolute(path: str) -> str:
+    return posixpath.normpath("/" + path.lstrip("/"))
+
+
+def _stop_signal(text: str) -> int:
+    """Parse `SIGQUIT`, `quit`, `3` or `SIGRTMIN+3`. Returns 0 for SIGTERM or an empty text. Raises CommandError."""
+    name, offset = text.upper().removeprefix("SIG") or "TERM", 0
+    if real_time := re.fullmatch(r"(RTMIN|RTMAX)([+-][0-9]{1,2})", name):
+        name, offset = real_time[1], int(real_time[2])
+    number = _number(name) or signal.Signals.__members__.get(f"SIG{name}", 0) + offset
+    if not 0 < number <= signal.SIGRTMAX:
+        raise CommandError(f"image: its StopSignal {text!r:.40} is no signal; build it with a name such as SIGQUIT")
+    return 0 if number == signal.SIGTERM else number
+
+
+def resolve_user(user: str, passwd: str, group: str) -> ImageUser:
+    """Resolve `USER[:GROUP]` (names or numbers) with the image's /etc/passwd and /etc/group. Empty means root.
+
+    As in Docker, a number is never taken for a name, and a numeric user without an entry gets root's group and the home
+    `/`. A trailing `:` is ignored. Raises CommandError.
+    """
+    name, _, group_name = user.partition(":")
+    users = [line for line in _lines(passwd, 7) if _number(line[2]) is not None and _number(line[3]) is not None]
+    groups = [line for line in _lines(group, 4) if _number(line[2]) is not None]
+    number = _number(name or "0")
+    entry = next((line for line in users if (line[0] == name if number is None else int(line[2]) == number)), None)
+    if entry is not None:
+        found = ImageUser(int(entry[2]), int(entry[3]), (), entry[5] or "/")
+    elif number is not None:
+        found = ImageUser(number, 0, (), "/")
+    else:
+        raise CommandError(f"user: the image's /etc/passwd has no user {name!r}; give a number, or a user that it has")
+    if group_name:
+        gid = _number(group_name)
+        if gid is None:
+            gid = next((int(line[2]) for line in groups if line[0] == group_name), None)
+        if gid is None:
+            raise CommandError(f"user: the image's /etc/group has no group {group_name!r}; give a number")
+        found = msgspec.structs.replace(found, gid=gid)
+    elif entry is not None:
+        member_of = tuple(sorted({int(line[2]) for line in groups if entry[0] in line[3].split(",")} - {found.gid}))
+        found = msgspec.structs.replace(found, groups=member_of)
+    if max(found.uid, found.gid, *found.groups, 0) > MAX_ID:
+        raise CommandError(f"user: {user!r} has a number above {MAX_ID}")
+    return found
+
+
+def _number(text: str) -> int | None:
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 11 else None
+
+
+def _lines(text: str, fields: int) -> Sequence[list[str]]:
+    """Split each line into fields, padded with empty ones: some files omit the shell or the group members."""
+    return [(line.split(":") + [""] * fields)[:fields] for line in text.splitlines()]

@@ -1,20 +1,27 @@
-"""Plans the mount of a layered root file system, and looks up files in it.
+"""Plans the mount of a layered root file system, or copies its layers, and looks up files in it.
 
 The caller mounts an overlay of `plan.lower` (relative to `plan.store`) with an upper directory that has
 `plan.root_attributes()`, or copies the layers; see `why_copy`. Source: Documentation/filesystems/overlayfs.rst.
+
+A copy resolves references between layers: the contents of an implied directory follow a symlink in the lower layers,
+as in umoci, and hard links are connected to their targets.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import fcntl
+import heapq
 import os
 import stat
 from pathlib import Path
 
 import msgspec
 
-from .directory import NotADirectory, Parts, Tree, follow, is_whiteout
-from .unpack import IMPLIED_MODE, OPAQUE_XATTRS, Unpacked
+from .directory import NotADirectory, Parts, Tree, entries_of, follow, is_whiteout, set_xattr
+from .errors import ImageError, from_os_error
+from .unpack import IMPLIED_MODE, OPAQUE_XATTRS, WHITEOUT, Unpacked
 
 MAX_LOWER = 500
 """Layers in one overlay (fs/overlayfs/super.c: OVL_MAX_STACK)."""
@@ -151,3 +158,271 @@ def _found(plan: RootfsPlan, parts: Parts) -> tuple[str, os.stat_result] | None:
 
 def _ours() -> tuple[int, int]:
     return (0, 0) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+
+
+_FICLONE = 0x40049409
+_CHUNK_BYTES = 16 << 20
+
+
+def copy_rootfs(plan: RootfsPlan, target: str) -> None:
+    """Copy the layers into the new directory `target`, using reflinks where supported.
+
+    Raises ImageError and leaves nothing behind.
+    """
+    try:
+        Path(target).mkdir(mode=0o700)
+    except OSError as error:
+        raise from_os_error(f"root file system {target}", error) from None
+    try:
+        attributes: dict[Parts, tuple[os.stat_result | None, dict[str, bytes]]] = {(): (None, {})}
+        with Tree(target) as tree:
+            for layer in plan.layers:
+                with Tree(f"{plan.store}/{layer.name}/.") as source:
+                    _Copy(source, tree, layer.unpacked, attributes).run()
+            for parts in sorted(attributes, key=len, reverse=True):
+                _set_directory(tree.directory(parts), *attributes[parts])
+    except OSError as error:
+        _discard(target)
+        raise from_os_error(f"root file system {target}", error) from None
+    except NotADirectory as error:
+        _discard(target)
+        raise ImageError(f"root file system: a layer has files below {str(error)!r}, which is none") from None
+    except BaseException:
+        _discard(target)
+        raise
+
+
+def _discard(target: str) -> None:
+    with contextlib.suppress(OSError):
+        with Tree(target) as tree:
+            tree.clear(())
+        Path(target).rmdir()
+
+
+def _set_directory(descriptor: int, found: os.stat_result | None, xattrs: dict[str, bytes]) -> None:
+    if found is None:
+        os.fchmod(descriptor, IMPLIED_MODE)
+        os.utime(descriptor, (0, 0))
+        return
+    _set(descriptor, found, xattrs)
+
+
+def _set(descriptor: int, found: os.stat_result, xattrs: dict[str, bytes]) -> None:
+    os.fchown(descriptor, found.st_uid, found.st_gid)
+    os.fchmod(descriptor, stat.S_IMODE(found.st_mode))
+    for name, value in xattrs.items():
+        set_xattr(descriptor, name, value)
+    os.utime(descriptor, ns=(found.st_mtime_ns, found.st_mtime_ns))
+
+
+def _xattrs(descriptor: int) -> dict[str, bytes]:
+    try:
+        names = os.listxattr(descriptor)
+    except OSError:
+        return {}  # the file system has no extended attributes
+    return {name: os.getxattr(descriptor, name) for name in names if name not in OPAQUE_XATTRS}
+
+
+def _kept(number: int) -> str:
+    """A temporary name that no image file can have, because it would be a whiteout."""
+    return f"{WHITEOUT}{number}"
+
+
+class _Copy:
+    """Copies one layer onto the target. `at` is a path in the layer; `to` is the corresponding target path."""
+
+    def __init__(
+        self,
+        source: Tree,
+        target: Tree,
+        unpacked: Unpacked,
+        attributes: dict[Parts, tuple[os.stat_result | None, dict[str, bytes]]],
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._implied = set(unpacked.implied)
+        self._opaque = set(unpacked.opaque)
+        self._only_hiding = set(unpacked.only_hiding)
+        self._lower_links = unpacked.lower_links
+        self._attributes = attributes
+        #: This layer's hard-linked files: inode -> path of the first copy, and the reverse map.
+        self._names: dict[tuple[int, int], Parts] = {}
+        self._named: dict[Parts, tuple[int, int]] = {}
+        #: Layer directories that a symlink redirects to another path in the target.
+        self._moved: dict[Parts, Parts] = {}
+
+    def run(self) -> None:
+        for number, (name, original) in enumerate(self._lower_links):
+            self._keep(number, name, original)
+        # Copy through lower-layer symlinks last, because this layer may change where they point.
+        behind: list[tuple[Parts, Parts]] = [((), ())]
+        while behind:
+            at, to = heapq.heappop(behind)
+            real = self._target.resolved(to)
+            if self._hides_nothing(at, real):
+                continue
+            if real != to:
+                self._moved[at] = real
+                self._target.directory(real, self._made)
+            self._lay(at, real, behind)
+        for number, (name, _) in enumerate(self._lower_links):
+            self._name(number, tuple(name.split("/")))
+
+    def _lay(self, top: Parts, place: Parts, behind: list[tuple[Parts, Parts]]) -> None:
+        waiting = [(top, place)]
+        while waiting:
+            at, to = waiting.pop()
+            self._directory(at, to)
+            for name, is_directory in sorted(entries_of(self._source.directory(at))):
+                below = (*at, name), (*to, name)
+                if not is_directory:
+                    self._entry(*below)
+                elif self._leads_on(*below):
+                    heapq.heappush(behind, below)
+                elif not self._hides_nothing(*below):
+                    waiting.append(below)
+
+    def _leads_on(self, at: Parts, to: Parts) -> bool:
+        """Whether the directory is implied in this layer and is a symlink in the lower layers."""
+        path = "/".join(at)
+        if path not in self._implied or path in self._opaque:
+            return False
+        found = self._target.found(to)
+        return found is not None and stat.S_ISLNK(found.st_mode)
+
+    def _hides_nothing(self, at: Parts, to: Parts) -> bool:
+        """Whether the directory exists only for its whiteouts, and the lower layers have no such directory."""
+        if "/".join(at) not in self._only_hiding:
+            return False
+        try:
+            found = self._target.found(to)
+        except NotADirectory:
+            return True
+        return found is None or not stat.S_ISDIR(found.st_mode)
+
+    def _gone(self, to: Parts) -> None:
+        self._attributes.pop(to, None)
+
+    def _made(self, to: Parts) -> None:
+        self._attributes[to] = None, {}
+
+    def _directory(self, at: Parts, to: Parts) -> None:
+        found = self._target.found(to)
+        if found is not None and not stat.S_ISDIR(found.st_mode):
+            self._target.remove(to)
+            found = None
+        if found is not None and "/".join(at) in self._opaque:
+            self._target.clear(to, self._gone)
+        if found is None:
+            os.mkdir(to[-1], 0o700, dir_fd=self._target.directory(to[:-1]))
+            self._made(to)
+        if "/".join(at) not in self._implied:
+            descriptor = self._source.directory(at)
+            self._attributes[to] = os.fstat(descriptor), _xattrs(descriptor)
+
+    def _entry(self, at: Parts, to: Parts) -> None:
+        here = self._source.directory(at[:-1])
+        name = at[-1]
+        found = os.stat(name, dir_fd=here, follow_symlinks=False)
+        if to in self._named:  # a file copied through a symlink may replace one of this layer
+            del self._names[self._named.pop(to)]
+        if self._target.found(to) is not None:
+            self._target.remove(to, self._gone)
+        if is_whiteout(found):
+            return
+        first = self._first_name(found) if found.st_nlink > 1 else None
+        if first is not None:
+            self._link(first, to)
+            return
+        there = self._target.directory(to[:-1])
+        times = (found.st_mtime_ns, found.st_mtime_ns)
+        if stat.S_ISREG(found.st_mode):
+            self._file(name, here, there)
+        elif stat.S_ISLNK(found.st_mode):
+            os.symlink(os.readlink(name, dir_fd=here), name, dir_fd=there)
+            os.chown(name, found.st_uid, found.st_gid, dir_fd=there, follow_symlinks=False)
+            os.utime(name, ns=times, dir_fd=there, follow_symlinks=False)
+        else:
+            os.mknod(name, found.st_mode, found.st_rdev, dir_fd=there)
+            os.chown(name, found.st_uid, found.st_gid, dir_fd=there, follow_symlinks=False)
+            os.chmod(name, stat.S_IMODE(found.st_mode), dir_fd=there)
+            os.utime(name, ns=times, dir_fd=there, follow_symlinks=False)
+        if found.st_nlink > 1:
+            key = found.st_dev, found.st_ino
+            self._names[key], self._named[to] = to, key
+
+    # -- hard links -------------------------------------------------------------------------------------------------
+
+    def _first_name(self, found: os.stat_result) -> Parts | None:
+        """The target path of an already copied hard link to this file, if it still exists."""
+        first = self._names.get((found.st_dev, found.st_ino))
+        if first is None:
+            return None
+        try:
+            there = self._target.found(first)
+        except NotADirectory:
+            return None
+        return None if there is None or stat.S_ISDIR(there.st_mode) else first
+
+    def _keep(self, number: int, name: str, original: str) -> None:
+        """Give a lower-layer file a temporary hard link, because this layer may remove its other names."""
+        parts = tuple(original.split("/"))
+        parts = (*self._target.resolved(parts[:-1]), parts[-1])
+        found = self._target.found(parts)
+        if found is None or stat.S_ISDIR(found.st_mode):
+            text = f"{name!r} is a hard link to {original!r}, which neither its layer has before it nor one below"
+            raise ImageError(f"root file system: {text}")
+        self._link(parts, (_kept(number),))
+
+    def _name(self, number: int, at: Parts) -> None:
+        to = at
+        for depth in range(1, len(at)):
+            if at[:depth] in self._moved:
+                to = self._moved[at[:depth]] + at[depth:]
+        if self._target.found(to) is not None:
+            self._target.remove(to, self._gone)
+        os.rename(_kept(number), to[-1], src_dir_fd=self._target.root, dst_dir_fd=self._target.directory(to[:-1]))
+
+    def _link(self, first: Parts, parts: Parts) -> None:
+        there = os.dup(self._target.directory(first[:-1]))
+        try:
+            here = self._target.directory(parts[:-1])
+            os.link(first[-1], parts[-1], src_dir_fd=there, dst_dir_fd=here, follow_symlinks=False)
+        finally:
+            os.close(there)
+
+    def _file(self, name: str, here: int, there: int) -> None:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+        with contextlib.ExitStack() as opened:
+            source = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=here)
+            opened.callback(os.close, source)
+            target = os.open(name, flags, 0o600, dir_fd=there)
+            opened.callback(os.close, target)
+            self._content(source, target)
+            _set(target, os.fstat(source), _xattrs(source))
+
+    def _content(self, source: int, target: int) -> None:
+        """Copy file content: by reflink, else in the kernel, else by reading and writing."""
+        try:
+            fcntl.ioctl(target, _FICLONE, source)
+            return
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                raise
+        kernel = True
+        while True:
+            if kernel:
+                try:
+                    if not os.copy_file_range(source, target, _CHUNK_BYTES):
+                        return
+                    continue
+                except OSError as error:
+                    if error.errno not in (errno.EXDEV, errno.EINVAL, errno.EOPNOTSUPP, errno.ENOSYS):
+                        raise
+                    kernel = False
+            data = os.read(source, 1 << 20)
+            if not data:
+                return
+            view = memoryview(data)
+            while view:
+                view = view[os.write(target, view) :]

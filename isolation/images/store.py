@@ -1,4 +1,4 @@
-"""The local image store: layers keyed by content digest and unpacked once, and the images that containers use.
+"""The local image stores: layers keyed by content digest and unpacked once, and the images that containers use.
 
     lock  unpack.lock        `lock` is held briefly, `unpack.lock` during a whole unpack. Both use flock, which works
                              across processes and threads and is released when the holder dies
@@ -11,6 +11,10 @@
     staging/                 unfinished work; emptied at startup
 
 Everything under its final name is complete, because it was synced before the rename.
+
+An agent has a store for each team, and one for all work without a team. Teams share no store. A layer is found by its
+digest alone, so a team could name another's private layer in an image of its own; and a store has one lock for
+unpacking, which a slow registry holds for as long as it likes.
 """
 
 from __future__ import annotations
@@ -23,23 +27,79 @@ import os
 import tempfile
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
+from ...protocol.messages.values import ContainerSpec
+from ...protocol.validation.image_reference import parse_image_reference
 from ...runtime.checksummed import Unusable, seal, unseal
+from ...runtime.store import sync_directory
+from ..inside import remove_all
+from ..pipeline.fetch import AnyReader
 from ..pipeline.paths import directory_name
-from ..removal import remove_all
-from .blob import checked_digest
+from .blob import UnpackLimits, checked_digest
 from .errors import Cancelled, ImageError, from_os_error
-from .garbage import ImageFacts, LayerFacts, to_remove
-from .layer import LayerOrder, Unpack, unpack_here
 from .manifest import ImageConfig
+from .registry import RegistryOptions, RegistrySource
 from .rootfs import RootfsPlan, StoredLayer
-from .source import ImageSource, LayerBlob
-from .unpack import Unpacked, UnpackLimits, checked_record_bytes
+from .source import ImageSource, LayerBlob, disk_source
+from .unpack import LayerOrder, Unpack, Unpacked, checked_record_bytes, unpack_here
+
+IMAGES_MAX_BYTES = 20 << 30
+"""Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""
+
+
+class ImageFacts(msgspec.Struct, frozen=True):
+    image_id: str
+    layers: tuple[str, ...]
+    used_ns: int
+    """When it was last used."""
+    held: bool
+
+
+class LayerFacts(msgspec.Struct, frozen=True):
+    diff_id: str
+    size_bytes: int
+
+
+def to_remove(
+    images: Iterable[ImageFacts], layers: Iterable[LayerFacts], max_bytes: int
+) -> tuple[list[str], list[str], int]:
+    """The (images, layers, bytes) to remove to get down to `max_bytes`. Held images are never removed.
+
+    The least recently used image is removed first, and a layer with its last image. Unreferenced layers are always
+    removed.
+    """
+    images = list(images)
+    sizes = {layer.diff_id: layer.size_bytes for layer in layers}
+    uses = Counter(diff_id for image in images for diff_id in set(image.layers))
+    unused = [diff_id for diff_id in sizes if not uses[diff_id]]
+    left_bytes = sum(sizes.values()) - sum(sizes[diff_id] for diff_id in unused)
+    gone = []
+    for image in sorted(images, key=lambda image: (image.used_ns, image.image_id)):
+        if left_bytes <= max_bytes:
+            break
+        if image.held:
+            continue
+        gone.append(image.image_id)
+        for diff_id in sorted(set(image.layers)):
+            uses[diff_id] -= 1
+            if not uses[diff_id] and diff_id in sizes:
+                unused.append(diff_id)
+                left_bytes -= sizes[diff_id]
+    return gone, unused, sum(sizes[diff_id] for diff_id in unused)
+
+
+def fair_level(sizes_bytes: Iterable[int], max_bytes: int) -> int:
+    """The largest size to which the larger stores must shrink so that all fit into `max_bytes` (max-min fairness)."""
+    sizes, left_bytes = sorted(sizes_bytes, reverse=True), max_bytes
+    while sizes and sizes[-1] * len(sizes) <= left_bytes:
+        left_bytes -= sizes.pop()
+    return left_bytes // len(sizes) if sizes else max_bytes
+
 
 MAX_IMAGE_BYTES = 64 << 30
 """Maximum unpacked size of one image."""
@@ -268,8 +328,8 @@ class ImageStore:
             known = self._layer(diff_id)
             assert known is not None
             (self._root / "s" / str(known.number)).symlink_to(f"../layers/{final.name}/fs")
-        _sync_directory(self._root / "layers")
-        _sync_directory(self._root / "s")
+        sync_directory(self._root / "layers")
+        sync_directory(self._root / "s")
         self._write(self._image_path(image.image_id), image, staging)
         self._write(self._name_path(reference), _Name(reference, image.image_id), staging)
 
@@ -280,7 +340,7 @@ class ImageStore:
             file.flush()
             os.fsync(file.fileno())
         new.rename(path)
-        _sync_directory(path.parent)
+        sync_directory(path.parent)
 
     # -- using ------------------------------------------------------------------------------------------------------
 
@@ -362,7 +422,7 @@ class ImageStore:
                 name = self._read(path, _Name)
                 if name is None or name.image_id in gone:
                     path.unlink()
-            _sync_directory(self._root / "images")
+            sync_directory(self._root / "images")
         for diff_id in unused:
             folder = self._layer_path(diff_id)
             record = self._read(folder / "layer.json", _LayerRecord)
@@ -377,14 +437,6 @@ def _sealed(record: msgspec.Struct) -> bytes:
     return seal(_MAGIC, _VERSION, msgspec.json.encode(record))
 
 
-def _sync_directory(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def _sync_file_system(path: Path) -> None:
     """Call syncfs(2) once instead of waiting for an fsync of thousands of files. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -394,3 +446,88 @@ def _sync_file_system(path: Path) -> None:
             raise OSError(number, os.strerror(number), str(path))
     finally:
         os.close(descriptor)
+
+
+_TEAMS = "teams"
+
+
+class ImageCaches:
+    """The stores `root` and `root/teams/DIGEST`, which `make` constructs. Thread-safe. Methods may block on the disk,
+    and raise ImageError or OSError."""
+
+    def __init__(self, root: Path, make: Callable[[Path], ImageStore]) -> None:
+        self._root = root
+        self._make = make
+        self._lock = threading.Lock()
+        self._stores: dict[Path, ImageStore] = {}
+        #: The size of each store at its latest collection.
+        self._sizes_bytes: dict[ImageStore, int] = {}
+
+    def open(self) -> None:
+        """Open the existing stores."""
+        for path in (self._root, *(self._root / _TEAMS).glob("*")):
+            self._at(path)
+
+    def of(self, team_name: str) -> ImageStore:
+        """Return the team's store, after creating it if needed. An empty name means no team."""
+        digest = hashlib.sha256(team_name.encode(errors="replace")).hexdigest()[:32]
+        return self._at(self._root / _TEAMS / digest if team_name else self._root)
+
+    def _at(self, path: Path) -> ImageStore:
+        with self._lock:
+            if path not in self._stores:
+                store = self._make(path)
+                store.open()
+                self._stores[path] = store
+            return self._stores[path]
+
+    def all(self) -> list[ImageStore]:
+        """The open stores."""
+        with self._lock:
+            return list(self._stores.values())
+
+    def collect(self, used: ImageStore, max_bytes: int) -> list[Collected]:
+        """Evict unused images until all stores together have at most `max_bytes`, from the largest stores. No store
+        loses an image while it has at most an equal part. `used` is the store that may have grown."""
+        stores, results = self.all(), []
+
+        def collect(store: ImageStore, most_bytes: int) -> None:
+            results.append(collected := store.collect(most_bytes))
+            self._sizes_bytes[store] = collected.left_bytes
+
+        for store in stores:
+            if store is used or store not in self._sizes_bytes:
+                collect(store, max_bytes)
+        level_bytes = fair_level([self._sizes_bytes[store] for store in stores], max_bytes)
+        for store in stores:
+            if len(stores) > 1 and self._sizes_bytes[store] > level_bytes:
+                collect(store, level_bytes)
+        return results
+
+
+def provide(
+    store: ImageStore,
+    spec: ContainerSpec,
+    registries: RegistryOptions | None = None,
+    reader: AnyReader | None = None,
+    scratch: Path | None = None,
+    cancelled: threading.Event | None = None,
+    sandbox: str = "",
+) -> StoredImage:
+    """Get the image named by `spec`. Host files are read with the permissions of `reader`. Compressed tarballs are
+    decompressed in `scratch`. Relative paths start at the task's `sandbox`.
+
+    A local image is checked every time, regardless of the policy: it may have changed, or this user may lack
+    permission. Only new layers are read. Raises ImageError, or InvalidInput for an invalid name.
+    """
+    reference = parse_image_reference(spec.image)
+    name = str(reference)
+    if reference.is_on_disk:
+        return store.add(disk_source(reference, reader, str(scratch) if scratch else None, sandbox), name, cancelled)
+    # An image referenced by digest never changes.
+    found = store.find(name) if spec.pull != "always" or reference.digest else None
+    if found is not None:
+        return found
+    if spec.pull == "never":
+        raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
+    return store.add(RegistrySource(reference, registries, cancelled), name, cancelled)

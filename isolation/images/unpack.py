@@ -17,21 +17,16 @@ from __future__ import annotations
 import os
 import stat
 import threading
+from collections.abc import Callable
+from typing import IO
 
 import msgspec
 
+from ..pipeline.helper_process import FetchError, answer, order_of, run_in_helper
+from .blob import Blob, Layer, UnpackLimits
 from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
 from .errors import FULL_ERRNOS, Cancelled, ImageError
-from .tar import (
-    BLOCK,
-    CHARACTER,
-    DIRECTORY,
-    FILE,
-    HARD_LINK,
-    SYMLINK,
-    Entry,
-    TarReader,
-)
+from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, Entry, Source, TarReader
 
 WHITEOUT = ".wh."
 OPAQUE = ".wh..wh..opq"
@@ -47,20 +42,6 @@ MAX_RECORD_BYTES = 16 << 20
 _CHUNK_BYTES = 1 << 20
 _ZEROS = bytes(_CHUNK_BYTES)
 _CAPABILITY = "security.capability"
-
-
-class UnpackLimits(msgspec.Struct, frozen=True):
-    """Limits for one layer. A layer that exceeds any of them is rejected."""
-
-    max_bytes: int = 16 << 30
-    """Unpacked size (pipeline/fetch.py has the same limit for a sandbox)."""
-    max_entries: int = 1_000_000
-    max_depth: int = 100
-    """Directory depth."""
-    max_ratio: int = 200
-    """Compression ratio, checked above `ratio_floor_bytes`. Real layers reach about 20; gzip's maximum is 1,032."""
-    ratio_floor_bytes: int = 2 << 30
-    """Large, because databases, disk images and /var/log/lastlog preallocate space with zeros."""
 
 
 class Unpacked(msgspec.Struct, frozen=True):
@@ -388,3 +369,56 @@ class LayerUnpacker:
             self._directories[parts] = _Attributes(IMPLIED_MODE, 0, 0, 0)
         for parts in sorted(self._directories, key=len, reverse=True):
             self._set(self._tree.directory(parts), self._directories[parts], 0o700)
+
+
+MAX_MEMORY_BYTES = 1 << 30
+"""Data memory limit of the helper. A zstd frame may need 128 MiB, and all directories of a layer are kept in memory."""
+_PROGRAM = "from mesos_actor.isolation.images.unpack import main; main()"
+
+
+class LayerOrder(msgspec.Struct, frozen=True, kw_only=True):
+    """A request to unpack a layer into the empty directory `path` and verify it. `what` names the layer in errors."""
+
+    what: str
+    path: str
+    digest: str
+    size_bytes: int
+    diff_id: str
+    limits: UnpackLimits
+
+
+Unpack = Callable[[Source, LayerOrder, threading.Event], Unpacked]
+"""An unpack function. Raises ImageError, after which the directory must be discarded."""
+
+
+def unpack_here(blob: Source, order: LayerOrder, cancelled: threading.Event) -> Unpacked:
+    """Unpack and verify the layer in this thread."""
+    what = order.what
+    plain = Layer(Blob(blob, what, order.digest, order.size_bytes), what, order.diff_id, order.limits)
+    unpacked = LayerUnpacker(order.path, what, order.limits, cancelled).run(TarReader(plain, what))
+    plain.finish()
+    return unpacked
+
+
+def unpack_in_helper(blob: Source, order: LayerOrder, cancelled: threading.Event) -> Unpacked:
+    """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
+    try:
+        return msgspec.convert(run_in_helper(_PROGRAM, order, blob, order.path, cancelled, is_file=False), Unpacked)
+    except FetchError as error:
+        if cancelled.is_set():
+            raise Cancelled(f"{order.what}: cancelled") from None
+        text = str(error)
+        raise ImageError(text if text.startswith(order.what) else f"{order.what}: {text}", error.full) from None
+
+
+def main() -> None:
+    """Entry point of the helper process."""
+    order = msgspec.convert(order_of(), LayerOrder)
+
+    def work(blob: IO[bytes]) -> Unpacked:
+        try:
+            return unpack_here(blob, order, threading.Event())
+        except ImageError as error:
+            raise FetchError(str(error), error.full) from None
+
+    answer(work, MAX_MEMORY_BYTES, None)

@@ -1,21 +1,41 @@
 """Adopts the containers of a previous launcher. They are not our children, so they are tracked by pidfd and /proc.
 
-The exit status is available if the kernel reports it through a pidfd (pidfd.py) and the new parent reaps the process;
+The exit status is available if the kernel reports it through a pidfd (Linux 6.15) and the new parent reaps the process;
 otherwise it is reported as unknown. This module scans all of /proc, which is expensive but needed only after a launcher
 was killed. Standard library only: the launcher imports this.
+
+Source: PIDFD_GET_INFO in the kernel's include/uapi/linux/pidfd.h.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
 import signal
+import struct
 import time
 from collections.abc import Callable
 
-from . import cgroup_members, pidfd
+from . import cgroup_members
 from . import process_tree as tree
 from .container import Container, signal_one
 from .wire import TEXT_DIED_STARTING, TEXT_HOST_RESTARTED, TEXT_LAUNCHER_DIED
+
+_INFO = struct.Struct("=QQ11Ii")
+"""The first published `struct pidfd_info`: mask, cgroupid, eleven ids, exit_code."""
+_GET_INFO = 3 << 30 | _INFO.size << 16 | 0xFF << 8 | 11
+_INFO_EXIT = 1 << 3
+
+
+def wait_status(descriptor: int) -> int | None:
+    """The waitpid-style status of the exited process of a pidfd. None if its parent has not reaped it; retry later.
+
+    Raises OSError if the kernel can never provide the status.
+    """
+    answer = fcntl.ioctl(descriptor, _GET_INFO, _INFO.pack(_INFO_EXIT, *[0] * 13))
+    mask, *_, status = _INFO.unpack(answer)
+    return status if mask & _INFO_EXIT else None
+
 
 LOOK_AGAIN_S = 0.05
 """Interval between scans for an adopted container's processes while it is being killed."""
@@ -42,7 +62,7 @@ class Adoption:
         #: Monotonic time of the next scan for processes of terminating containers.
         self.look_again_at: float | None = None
 
-    def take_up(self, containers: list[Container], boots: dict[str, str]) -> None:
+    def adopt(self, containers: list[Container], boots: dict[str, str]) -> None:
         """Watch the `containers` that are still running, and mark the others as exited.
 
         A container that was about to start and has no processes also counts as exited: it may have run, and running a
@@ -85,7 +105,7 @@ class Adoption:
             self._main_is_gone(container)
             return
         except OSError:
-            self._look_again(_WITHOUT_PIDFD_S)
+            self._rescan(_WITHOUT_PIDFD_S)
             return
         if self._is_main(container, tree.stat_of(container.pid)):
             self.pidfds[container.pidfd] = container
@@ -110,17 +130,17 @@ class Adoption:
         """Handle the exit of a main process."""
         if descriptor in self.pidfds:
             self._unreaped[descriptor] = time.monotonic() + REAPED_WITHIN_S
-            self._learn_end(descriptor)
+            self._read_exit_status(descriptor)
 
-    def _learn_end(self, descriptor: int) -> None:
+    def _read_exit_status(self, descriptor: int) -> None:
         """Query the exit status. Marks the main process as gone once the status is known or can never be known."""
         try:
-            status = pidfd.wait_status(descriptor)
+            status = wait_status(descriptor)
         except OSError:
             status = None
         else:
             if status is None and time.monotonic() < self._unreaped[descriptor]:
-                self._look_again(LOOK_AGAIN_S)
+                self._rescan(LOOK_AGAIN_S)
                 return
         container = self.pidfds[descriptor]
         if status is not None:
@@ -134,18 +154,18 @@ class Adoption:
             return
         self.look_again_at = None
         for descriptor in list(self._unreaped):
-            self._learn_end(descriptor)
+            self._read_exit_status(descriptor)
         for container in list(self._open.values()):
             if container.main_gone:
                 self._settle(container)
             elif container.pidfd < 0:
                 if self._is_main(container, tree.stat_of(container.pid)):
-                    self._look_again(_WITHOUT_PIDFD_S)
+                    self._rescan(_WITHOUT_PIDFD_S)
                 else:
                     self._main_is_gone(container)
                     self._settle(container)
 
-    def _look_again(self, delay_s: float) -> None:
+    def _rescan(self, delay_s: float) -> None:
         at = time.monotonic() + delay_s
         self.look_again_at = at if self.look_again_at is None else min(at, self.look_again_at)
 
@@ -157,7 +177,7 @@ class Adoption:
             return
         if container.is_due():
             self._signal(container, family, signal.SIGKILL)
-        self._look_again(LOOK_AGAIN_S)
+        self._rescan(LOOK_AGAIN_S)
 
     def _family(self, container: Container) -> dict[int, tree.Stat]:
         if container.cgroup:

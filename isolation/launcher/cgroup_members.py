@@ -40,12 +40,12 @@ def is_populated(directory: str) -> bool:
     except OSError:
         return False
     try:
-        return says_populated(descriptor)
+        return parse_populated(descriptor)
     finally:
         os.close(descriptor)
 
 
-def says_populated(events: int) -> bool:
+def parse_populated(events: int) -> bool:
     """Like `is_populated`, for an open cgroup.events file."""
     try:
         return b"populated 1" in os.pread(events, 4096, 0)

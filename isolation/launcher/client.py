@@ -238,27 +238,27 @@ class LauncherClient:
                 f"at most {MAX_LAUNCH_BYTES}; put large values into files"
             )
         self._launches[container_id] = packed
-        self._say(packed)
+        self._send(packed)
 
     def kill(self, container_id: str, grace_ms: int) -> None:
         packed = pack({"k": "kill", "id": container_id, "grace_ms": min(grace_ms, MAX_DURATION_MS)})
         self._kills[container_id] = packed
-        self._say(packed)
+        self._send(packed)
 
     def feed(self, container_id: str, operation: str, offset_bytes: int, data: bytes, end: bool) -> None:
         """Send the next bytes of a command's standard input; the reply is `taken`. The data is dropped if the
         connection is lost or the launcher is not reading, so the sender must retry."""
         if len(self._unsent) < MAX_UNSENT_BYTES:
             message = {"k": "input", "id": container_id, "operation": operation, "offset": offset_bytes}
-            self._say(pack(message | {"data": data, "end": end}))
+            self._send(pack(message | {"data": data, "end": end}))
 
     def forget(self, container_ids: list[str], may_wait: bool = False) -> None:
         """Ask the launcher to forget containers. A request that `may_wait` leaves with the next one, or after
         FORGET_DELAY_S. If it is lost, they appear again in the next listing."""
         for first in range(0, len(container_ids), LISTING_CHUNK):
-            self._say(pack({"k": "forget", "ids": container_ids[first : first + LISTING_CHUNK]}), may_wait)
+            self._send(pack({"k": "forget", "ids": container_ids[first : first + LISTING_CHUNK]}), may_wait)
 
-    def _say(self, packed: bytes, may_wait: bool = False) -> None:
+    def _send(self, packed: bytes, may_wait: bool = False) -> None:
         if not self._listed:
             return
         self._unsent += packed

@@ -10,13 +10,17 @@ standard library and msgpack, and uses about 10 MB. Its directory contains:
     exits.log       container starts and exits (exit_log.py)
 
 Each loop turn reads requests, launches a bounded batch, reaps children, writes the log once, and replies in one write.
-The log is synced shortly afterwards, beside the loop (log_sync.py). The launcher exits after a period with no
+The log is synced shortly afterwards, beside the loop (exit_log.py). The launcher exits after a period with no
 containers and no agent. Unacknowledged exits stay in exits.log for the next launcher.
+
+Reports are delayed briefly, so that the starts and exits of short tasks are sent together. Each write to the agent
+costs a checkpoint, and a wake of the agent, the master and the framework, whatever it contains. Only the launcher knows
+whether more is about to happen, so no other process waits to collect a batch.
 """
 
-# ruff: noqa: PTH108
 from __future__ import annotations
 
+# ruff: noqa: PTH108
 import contextlib
 import fcntl
 import gc
@@ -28,26 +32,62 @@ import struct
 import sys
 import time
 from collections import OrderedDict
+from collections.abc import Mapping
 from typing import Any
 
 import msgpack
 
 from .container import Container
 from .exit_log import ExitLog, LogDamaged
-from .report_delay import ReportDelay
 from .spawn import UMASK, Program, close_descriptors
 from .supervision import Watcher
-from .wire import (
-    LISTING_CHUNK,
-    LOCK_NAME,
-    LOG_NAME,
-    MAX_CONTAINERS,
-    READ_BYTES,
-    SOCKET_NAME,
-    VERSION,
-    pack,
-    unpacker,
-)
+from .wire import LISTING_CHUNK, LOCK_NAME, LOG_NAME, MAX_CONTAINERS, READ_BYTES, SOCKET_NAME, VERSION, pack, unpacker
+
+START_DELAY_S = 0.005
+"""How long after a container's start the report of that start waits for the exit."""
+BATCH_DELAY_S = 0.002
+"""How long the other reports wait for such an exit."""
+QUEUE_DELAY_S = 0.025
+"""How long reports wait behind a long queue of launches."""
+EVENTS_A_CONTAINER = 2
+"""Its start and its exit."""
+
+Event = dict[str, Any]
+
+
+class ReportDelay:
+    """Decides which events are reported now. Times are on the monotonic clock."""
+
+    def __init__(self) -> None:
+        #: When to call `split` again; None if no event waits.
+        self.until_s: float | None = None
+        self._batch_since_s: float | None = None
+
+    def split(
+        self, events: list[Event], containers: Mapping[str, Container], now_s: float, queued: int
+    ) -> tuple[list[Event], list[Event]]:
+        """Return the events to report now and those that wait. Each container's events stay in order. While launches
+        are `queued`, exits wait until they are as many as those: the agent can refill the queue while the rest runs."""
+        due, starts, self.until_s = [], [], None
+        for event in events:
+            container = containers.get(event["id"])
+            if container is None or container.ended or container.started_s + START_DELAY_S <= now_s:
+                due.append(event)
+            else:
+                starts.append(event)
+                self.until_s = self.until_s or container.started_s + START_DELAY_S
+        if queued:
+            delay_s = QUEUE_DELAY_S if len(due) < EVENTS_A_CONTAINER * queued else 0
+        else:
+            delay_s = 0 if self.until_s is None else BATCH_DELAY_S
+        if due and delay_s:
+            self._batch_since_s = self._batch_since_s or now_s
+            if now_s < (until_s := self._batch_since_s + delay_s):
+                self.until_s = min(self.until_s or until_s, until_s)
+                return [], events
+        self._batch_since_s = None
+        return due, starts
+
 
 LAUNCHES_A_TURN = 24
 """Maximum launches between two reaps. A spawn takes 0.5 ms, and an exit should not wait for hundreds of them."""

@@ -13,12 +13,17 @@ The rules:
    cgroup empty. Processes that outlive the main one are killed immediately, or at the end of a grace period that is
    still running.
 4. A status is reported only after it is written to the log. A dead launcher's containers are adopted (adoption.py).
+
+`Starts` has the children that have not executed their programs yet. A task can delay its child for any time: by a low
+CPU limit, a FIFO in place of its output file, or SIGSTOP from another of its user's processes. So the launcher waits
+only briefly, and reads the child's report when it arrives.
 """
 
 from __future__ import annotations
 
 import heapq
 import os
+import select
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -27,13 +32,43 @@ from typing import Any
 from . import cgroup_members
 from . import process_tree as tree
 from .adoption import Adoption
-from .container import Container, replay, signal_one
-from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog
-from .input_pipe import ENDED_WITH_LAUNCHER, NO_INPUT, InputPipe
-from .log_sync import LogSync
-from .spawn import Program, SpawnError, spawn
-from .starts import PATIENCE_S, Starts
+from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
+from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
+from .spawn import Program, SpawnError, read_report, spawn
 from .wire import MAX_CONTAINERS
+
+PATIENCE_S = 0.02
+"""How long a launch waits for reports. Most children need less, so that few are starting at once."""
+
+
+class Starts:
+    """The containers that have a `report`. `fileno` is readable when a report has arrived."""
+
+    def __init__(self) -> None:
+        self._poll = select.epoll()
+        self._containers: dict[int, Container] = {}
+        self.fileno = self._poll.fileno
+
+    def add(self, container: Container, report: int) -> None:
+        """Await the report that `spawn` has returned for the container."""
+        container.report = report
+        self._containers[report] = container
+        self._poll.register(report, select.EPOLLIN)
+
+    def take(self, timeout_s: float = 0) -> list[Container]:
+        """Read the reports that have arrived, and return their containers. A failed one has a `failure`."""
+        found = [self._containers[report] for report, _ in self._poll.poll(timeout_s)]
+        for container in found:
+            container.failure = read_report(self.drop(container))
+        return found
+
+    def drop(self, container: Container) -> int:
+        """Stop awaiting the container's report, and return its descriptor."""
+        report, container.report = container.report, -1
+        self._poll.unregister(report)
+        del self._containers[report]
+        return report
+
 
 LOG_RETRY_S = 1.0
 """Retry interval after a failed write to the exit log."""
@@ -80,7 +115,7 @@ class Watcher:
         for container in still_open:
             if container.cgroup:
                 self._cgroups[cgroup_members.key_of(container.cgroup)] = container
-        self.adoption.take_up(still_open, boots)
+        self.adoption.adopt(still_open, boots)
         for container in still_open:
             if container.pid and not container.ended:
                 for record in container.records():
@@ -248,7 +283,7 @@ class Watcher:
                 container.emptying = os.open(f"{container.cgroup}/cgroup.events", os.O_RDONLY | os.O_CLOEXEC)
             except OSError:
                 return False  # a removed cgroup is empty
-        if not cgroup_members.says_populated(container.emptying):
+        if not cgroup_members.parse_populated(container.emptying):
             return False
         self.emptying[container.emptying] = container
         return True
@@ -301,9 +336,9 @@ class Watcher:
                 if stat is None or not stat.alive:
                     dead.add(pid)  # the next reap collects it
                 else:
-                    self._take_in(pid, self._owner(pid, stat))
+                    self._track_stray(pid, self._owner(pid, stat))
 
-    def _take_in(self, pid: int, owner: Container | None) -> None:
+    def _track_stray(self, pid: int, owner: Container | None) -> None:
         self._strays[pid] = owner
         if owner is None:
             self._say(f"process {pid} belongs to no container by session, mark or place; killed when nothing runs")

@@ -9,18 +9,24 @@ Runs before RootIsolator, which calls `joined` to get the namespace. Requires ro
 and rules.
 
 Mesos: isolators network/cni (with CNI's bridge and portmap plugins), network/port_mapping.
+
+An entry of the kernel's connection tracker outlives its container, by up to five days, with its address translation. It
+would fill the table, lead to the address's next container, or lead a client to a port's former owner.
+`ConnectionSweeper` removes such entries, as kube-proxy does (pkg/proxy/conntrack/cleanup.go).
 """
 
 from __future__ import annotations
 
 import asyncio
+import ipaddress
+import itertools
 import re
+import socket
 import threading
 import time
-from collections import deque
-from collections.abc import Collection, Iterator
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -42,29 +48,12 @@ from ...protocol.validation.network import (
     published_error,
 )
 from ..outlet import Outlet
-from ..pipeline.isolator import (
-    BaseIsolator,
-    Contribution,
-    IsolatorContext,
-    IsolatorError,
-    Limitation,
-)
-from ..pipeline.periodic import Action
+from ..pipeline.isolator import Action, BaseIsolator, Contribution, IsolatorContext, IsolatorError, Limitation
 from ..pipeline.records import ContainerRecords
 from ..pipeline.threads import Threads
-from .commands import NetworkError, NetworkHost
-from .plan import (
-    BANDWIDTH,
-    EXECUTOR_PORTS,
-    FIRST,
-    GATEWAY,
-    Endpoint,
-    Plan,
-    described,
-    free_number,
-    resolver,
-)
-from .rules import no_rules, rules
+from .commands import Connection, NetworkError, NetworkHost
+from .plan import BANDWIDTH, EXECUTOR_PORTS, FIRST, GATEWAY, Endpoint, Plan, described, free_number, resolver
+from .rules import no_rules, port_owners, rules
 
 RESOLVER = "/etc/resolv.conf"
 UPSTREAM = "/run/systemd/resolve/resolv.conf"
@@ -191,7 +180,7 @@ class NetworkIsolator(BaseIsolator):
             )
         try:
             with self._lock:
-                endpoint = self._allot(launch)
+                endpoint = self._allocate(launch)
                 self._make(endpoint)
                 if kilobits := launch.resources.scalar(BANDWIDTH):
                     self._host.shape(self._plan, endpoint.number, kilobits)
@@ -206,11 +195,11 @@ class NetworkIsolator(BaseIsolator):
             env[environment.PORTS] = ports_text(endpoint.ports)
         return Contribution(env=env)
 
-    def _allot(self, launch: LaunchContainer) -> Endpoint:
+    def _allocate(self, launch: LaunchContainer) -> Endpoint:
         spec = launch.command.container
         assert spec is not None
         if launch.container_id in self._endpoints:  # left by an agent that died after preparing this launch
-            self._take_back(launch.container_id)
+            self._remove(launch.container_id)
         others = [one for one in self._endpoints.values() if one.subnet != self._plan.subnet]
         if others:
             raise NetworkError(
@@ -253,7 +242,7 @@ class NetworkIsolator(BaseIsolator):
         if shared:
             return next(one.team_number for one in self._endpoints.values() if one.number == shared)
         numbers = {one.team: one.team_number for one in self._endpoints.values() if one.is_routed}
-        free = (number for number in count(1) if number not in numbers.values())
+        free = (number for number in itertools.count(1) if number not in numbers.values())
         return (numbers.get(launch.team) or next(free)) if launch.team_name else 0
 
     def _executor_port(self, launch: LaunchContainer) -> tuple[PortMapping]:
@@ -271,7 +260,7 @@ class NetworkIsolator(BaseIsolator):
         if len(self._endpoints) == 1 or not self._host.has_link(plan.bridge):
             self._sweep(endpoint)
             self._host.remove_link(plan.bridge)
-            self._lay_bridge(plan, endpoint)
+            self._create_bridge(plan, endpoint)
         if not self._is_shared(endpoint):
             self._host.attach(plan, endpoint.number, endpoint.is_routed)
         self._has_rules = True  # even on failure: a command that timed out may have applied them
@@ -290,7 +279,7 @@ class NetworkIsolator(BaseIsolator):
     def _is_shared(self, endpoint: Endpoint) -> bool:
         return any(one.number == endpoint.number and one is not endpoint for one in self._endpoints.values())
 
-    def _lay_bridge(self, plan: Plan, new: Endpoint | None = None) -> None:
+    def _create_bridge(self, plan: Plan, new: Endpoint | None = None) -> None:
         """Create the bridge and connect the veth links that belong to it and still exist."""
         if self._host.make_bridge(plan):
             self._note("forwarding_allowed", text="net.ipv4.ip_forward is 1 now, for containers of network bridge")
@@ -355,7 +344,7 @@ class NetworkIsolator(BaseIsolator):
                     self._outlets[container_id] = True
                     self._unpublish(self._endpoints[container_id])
                 else:
-                    self._take_back(container_id)
+                    self._remove(container_id)
         except NetworkError as error:
             raise IsolatorError("spawn", f"network: {error}") from None
         except OSError as error:
@@ -367,7 +356,7 @@ class NetworkIsolator(BaseIsolator):
         self._endpoints[closed.container_id] = closed
         self._apply(self._plan_of(closed))
 
-    def _take_back(self, container_id: ContainerId) -> None:
+    def _remove(self, container_id: ContainerId) -> None:
         """Remove the container's port forwarding, then its namespace, then its record."""
         endpoint = self._endpoints[container_id]
         plan = self._plan_of(endpoint)
@@ -399,7 +388,7 @@ class NetworkIsolator(BaseIsolator):
         try:
             with self._lock:
                 if not self._host.has_link(plan.bridge):
-                    self._lay_bridge(plan)
+                    self._create_bridge(plan)
                 self._apply(plan)
         except (NetworkError, OSError) as error:
             if self._watch is not None:
@@ -447,3 +436,78 @@ def routed_address(work_dir: Path, container_id: ContainerId) -> str:
 def _is_ours(launch: LaunchContainer) -> bool:
     spec = launch.command.container
     return spec is not None and spec.network == BRIDGE and spec.type != DOCKER
+
+
+MAX_DELETIONS = 32
+"""Runs of `conntrack -D` in one sweep; each reads the whole table. The rest waits for the next sweep."""
+PAUSE_FACTOR = 5
+"""The pause after a sweep, in multiples of the time that it took to read the table."""
+
+Filter = tuple[str, ...]
+"""Arguments of `conntrack -D`."""
+
+
+class ConnectionSweeper:
+    """Does nothing on a host without the program `conntrack`."""
+
+    def __init__(self, network: NetworkIsolator, host: NetworkHost, now_s: Callable[[], float] = time.monotonic):
+        self._network = network
+        self._host = host
+        self._now_s = now_s
+        self._swept_changes = 0
+        self._next_s = 0.0
+
+    def sweep(self) -> list[Action]:
+        """Delete stale entries, if containers have changed. Blocks. Raises NetworkError."""
+        changes, started_s = self._network.changes, self._now_s()
+        if changes == self._swept_changes or started_s < self._next_s or not self._host.has_conntrack():
+            return []
+        census = Census(self._network.subnet, self._host.connections())
+        self._next_s = (now_s := self._now_s()) + PAUSE_FACTOR * (now_s - started_s)
+        stale = census.stale(self._network.endpoints(), self._host.is_local)
+        for one, _ in stale.most_common(MAX_DELETIONS):
+            self._host.forget_connections(one)
+        if len(stale) <= MAX_DELETIONS:
+            self._swept_changes = changes
+        return []
+
+
+class Census:
+    """The entries that concern `subnet`, summed up. Closed TCP connections expire soon, and are left out."""
+
+    def __init__(self, subnet: str, connections: Iterable[Connection]) -> None:
+        network = ipaddress.IPv4Network(subnet)
+        first, last = network[GATEWAY].packed, network.broadcast_address.packed
+        self._is_container: Callable[[str], bool] = lambda address: first < socket.inet_aton(address) < last
+        self._opened, self._accepted = Counter[str](), Counter[str]()
+        #: (protocol, port, the address that answers, whether it was translated) of entries that may concern a port
+        self._of_ports = Counter[tuple[str, int, str, bool]]()
+        for one in connections:
+            if one.is_closed:
+                continue
+            if is_opened := self._is_container(one.source):
+                self._opened[one.source] += 1
+            if is_accepted := self._is_container(one.reply_source):
+                self._accepted[one.reply_source] += 1
+            # A container's own entries are left out unless they lead to a container: a team chooses their number.
+            is_translated = one.reply_source != one.destination
+            if one.udp_port and (is_accepted or not is_opened):
+                self._of_ports["udp", one.udp_port, one.reply_source, is_translated] += 1
+            elif one.tcp_port and is_accepted and is_translated:  # a new connection would take over an abandoned entry
+                self._of_ports["tcp", one.tcp_port, one.reply_source, True] += 1
+
+    def stale(self, endpoints: Sequence[Endpoint], is_local: Callable[[str], bool]) -> Counter[Filter]:
+        """The filters of entries that belong to no endpoint or miss a port's owner, each with their number."""
+        live = {one.address for one in endpoints}
+        owners = {protocol: port_owners(endpoints, protocol) for protocol in ("udp", "tcp")}
+        stale = Counter[Filter]()
+        for option, counts in (("--orig-src", self._opened), ("--reply-src", self._accepted)):
+            stale.update({(option, address): count for address, count in counts.items() if address not in live})
+        for (protocol, port, answerer, is_translated), count in self._of_ports.items():
+            if is_translated:
+                is_stale = answerer in live and owners[protocol].get(port) != answerer
+            else:
+                is_stale = port in owners[protocol] and is_local(answerer)
+            if is_stale:
+                stale["--proto", protocol, "--orig-port-dst", str(port), "--reply-src", answerer] = count
+        return stale

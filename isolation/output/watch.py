@@ -28,7 +28,7 @@ from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 from ..containerizer import Containerizer
-from ..disk.scanner import LoopSchedule, Schedule
+from ..disk.usage import LoopSchedule, Schedule
 from ..pipeline.paths import sandbox_of
 from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
 
@@ -45,8 +45,6 @@ NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
 
 class _Watched:
     """A watched container. Details are computed at the first check, because most containers exit before it."""
-
-    __slots__ = ("asked", "ended_s", "limit", "looked_s", "pace", "sandbox", "sizes")
 
     def __init__(self, asked: tuple[FrameworkId, OutputLimit, Resources], now_s: float) -> None:
         self.asked = asked

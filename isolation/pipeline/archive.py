@@ -18,7 +18,8 @@ from typing import IO, cast
 from ..images.directory import Parts
 from ..images.errors import ImageError
 from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, Source, TarReader
-from .fetch_target import ZIP_ENDINGS, FetchError, Target, relative_parts
+from .fetch_target import ZIP_ENDINGS, Target, relative_parts
+from .helper_process import FetchError
 
 MAX_LINK_BYTES = 4_096
 _REST_BYTES = 64 << 20

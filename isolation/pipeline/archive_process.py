@@ -8,8 +8,8 @@ from typing import IO
 import msgspec
 
 from ..images.directory import Parts
-from .fetch_target import FetchError, Target
-from .helper_process import Failed, answer, order_of, run_apart
+from .fetch_target import Target
+from .helper_process import answer, order_of, run_in_helper
 
 MAX_MEMORY_BYTES = 256 << 20
 """Data memory limit of the helper. A zip with 200,000 members needs 115 MiB, `xz -9` needs 65 MiB."""
@@ -28,13 +28,10 @@ class ArchiveOrder(msgspec.Struct, frozen=True, kw_only=True):
     entry_bytes: int = 0
 
 
-def unpack_apart(archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelled: threading.Event) -> int:
+def unpack_in_helper(archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelled: threading.Event) -> int:
     """Unpack the open file `archive`. Blocks; ends the process when `cancelled` is set. Returns how many bytes were
     written. Raises FetchError, OSError when no process can be started."""
-    try:
-        return int(run_apart(_PROGRAM, order, archive, sandbox, cancelled, is_file=True))
-    except Failed as error:
-        raise FetchError(str(error), error.full) from None
+    return int(run_in_helper(_PROGRAM, order, archive, sandbox, cancelled, is_file=True))
 
 
 def main() -> None:
@@ -44,11 +41,8 @@ def main() -> None:
     order = msgspec.convert(order_of(), ArchiveOrder)
 
     def work(archive: IO[bytes]) -> int:
-        try:
-            with Target(".", order.max_bytes, lambda: None, entry_bytes=order.entry_bytes) as target:
-                unpack(order.name, archive, target, order.below, order.max_members)
-                return order.max_bytes - target.left_bytes
-        except FetchError as error:
-            raise Failed(str(error), error.full) from None
+        with Target(".", order.max_bytes, lambda: None, entry_bytes=order.entry_bytes) as target:
+            unpack(order.name, archive, target, order.below, order.max_members)
+            return order.max_bytes - target.left_bytes
 
     answer(work, MAX_MEMORY_BYTES, order.user)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,11 +23,69 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ports import Outlet
 from ..launcher.client import LauncherClient
-from .answers import NOT_KNOWN, RECORD_LOST, exit_of, recovered_of, with_cause
-from .cleanup import Cleaner
-from .exit_reports import ExitReporter
+from .exit_reports import NOT_KNOWN, RECORD_LOST, ExitReporter, exit_of, recovered_of, with_cause
 from .isolator import Isolation, Limitation
 from .paths import LONG_NAME, directory_name
+from .threads import Threads
+
+MAX_STUCK = 10_000
+"""Maximum containers whose failed cleanup is retried. Further ones are found again at the agent's next start."""
+
+
+class Cleaner:
+    """Cleans up containers in order, on one thread. The containerizer's number of containers bounds the queue."""
+
+    def __init__(
+        self,
+        isolation: Isolation,
+        outlet: Outlet,
+        loop: asyncio.AbstractEventLoop,
+        repeat_us: int,
+        closed: Callable[[], bool],
+    ) -> None:
+        self._isolation = isolation
+        self._outlet = outlet
+        self._repeat_us = repeat_us
+        self._closed = closed
+        self._threads = Threads(loop, 1, "isolators", closed)
+        #: No duplicates: a second cleanup could destroy a new container that reuses the id.
+        self._unclean: dict[ContainerId, None] = {}
+        self._stuck: dict[ContainerId, None] = {}
+
+    def add(self, container_id: ContainerId) -> None:
+        """Queue a cleanup. Those queued in the same turn run as one batch."""
+        if not self._isolation:
+            return
+        if not self._unclean:
+            self._outlet.call_later(0, self._clean)
+        self._unclean[container_id] = None
+
+    def _clean(self) -> None:
+        if self._closed() or not self._unclean:
+            return
+        unclean, self._unclean = self._unclean, {}
+        self._threads.run(partial(self._work, list(unclean)), self._on_cleaned)
+
+    def _work(self, names: list[ContainerId]) -> list[tuple[ContainerId, tuple[str, ...]]]:
+        return [(name, lines) for name in names if (lines := self._isolation.cleanup(name))]
+
+    def _on_cleaned(self, stuck: list[tuple[ContainerId, tuple[str, ...]]]) -> None:
+        if stuck and not self._stuck:
+            self._outlet.call_later(self._repeat_us, self._again)
+        for container_id, lines in stuck:
+            self._outlet.log("not_cleaned_up", level="warning", container=container_id, text="; ".join(lines))
+            if any(line.startswith("root:") for line in lines):
+                self._outlet.log("root_not_removed", level="warning", container=container_id)  # has a metric of its own
+            if len(self._stuck) < MAX_STUCK:
+                self._stuck[container_id] = None
+
+    def _again(self) -> None:
+        stuck, self._stuck = self._stuck, {}
+        for container_id in stuck:
+            self.add(container_id)
+
+    def close(self) -> None:
+        self._threads.close()
 
 
 class Container(msgspec.Struct, eq=False):
@@ -61,9 +121,9 @@ class ContainerTable:
         self._waiting: RecoverContainers | None = None
         self._recoveries = 0
 
-    def start(self, outlet: Outlet, ends: ExitReporter, cleaner: Cleaner) -> None:
+    def start(self, outlet: Outlet, reporter: ExitReporter, cleaner: Cleaner) -> None:
         """Find or start the launcher. Raises OSError when its directory cannot be used."""
-        self._outlet, self._ends, self._cleaner = outlet, ends, cleaner
+        self._outlet, self._reporter, self._cleaner = outlet, reporter, cleaner
         self.client.start(outlet)
 
     def flush(self, at_once: bool = False) -> None:
@@ -98,7 +158,7 @@ class ContainerTable:
         """Remove and clean up a container whose command never ran, and report that."""
         self.containers.pop(container_id, None)
         self._cleaner.add(container_id)
-        self._ends.tell_failed(container_id, reason, text)
+        self._reporter.report_failure(container_id, reason, text)
 
     # -- events from the launcher -----------------------------------------------------------------------------------
 
@@ -113,7 +173,7 @@ class ContainerTable:
             elif not container.orphan:
                 container.pid = event["pid"]
                 self._isolation.started(container_id, container.pid)
-                self._ends.tell(ContainerStarted(container_id, container.pid))
+                self._reporter.send(ContainerStarted(container_id, container.pid))
         elif kind == "failed":
             if container is not None and container.orphan:
                 del self.containers[container_id]
@@ -121,12 +181,12 @@ class ContainerTable:
                 self.fail(container_id, event["reason"], event["text"])
         elif kind == "taken":
             size, operation = event["size"], OperationId(event["operation"])
-            self._ends.tell(FileData(operation, size, size, error=event["text"], closed=event["closed"]))
+            self._reporter.send(FileData(operation, size, size, error=event["text"], closed=event["closed"]))
         elif kind == "exited":
             if container is None:
                 self._forget_soon(container_id)
                 if event["text"] == NOT_KNOWN:
-                    self._ends.tell(exit_of(event))
+                    self._reporter.send(exit_of(event))
             else:
                 self.ended(container, exit_of(event))
 
@@ -139,7 +199,7 @@ class ContainerTable:
         exited = self._with_cause(container, exited)
         container.exit = exited
         container.launch = None
-        self._ends.tell_end(exited)
+        self._reporter.report_exit(exited)
 
     def _with_cause(self, container: Container, exited: ContainerExited) -> ContainerExited:
         if exited.killed and not container.asked and container.limitation is not None:
@@ -182,7 +242,7 @@ class ContainerTable:
         elif container is None:
             container = self.containers[container_id] = Container(None)
         elif not container.pid and container.exit is None and entry["pid"] and container.launch is not None:
-            self._ends.tell(ContainerStarted(container_id, entry["pid"]))
+            self._reporter.send(ContainerStarted(container_id, entry["pid"]))
         container.pid = entry["pid"]
         if container.pid and not entry["ended"] and not container.orphan:
             self._isolation.started(container_id, container.pid)
@@ -204,7 +264,7 @@ class ContainerTable:
 
     def _recover(self, message: RecoverContainers) -> None:
         self._recovered = True
-        self._ends.hold_back(False)
+        self._reporter.hold_back(False)
         asked = set(message.container_ids)
         for container_id, container in list(self.containers.items()):
             judged = container.recovery < self._recoveries and not container.orphan
@@ -223,8 +283,8 @@ class ContainerTable:
         for left in self._isolation.recover(tuple(self.containers)):
             self._outlet.log("leftover_of_a_former_life", level="warning", container=left)
             self._cleaner.add(left)
-        self._ends.tell(ContainersRecovered(tuple(found)))
-        self._ends.repeat_later()
+        self._reporter.send(ContainersRecovered(tuple(found)))
+        self._reporter.repeat_later()
 
     def _make_orphan(self, container_id: ContainerId, container: Container) -> None:
         container.orphan = True

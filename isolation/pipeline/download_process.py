@@ -21,7 +21,7 @@ from functools import partial
 from typing import IO, Any
 
 from ..outlet import Outlet, connecting_from
-from .helper_process import Failed, answer, order_of
+from .helper_process import FetchError, answer, order_of
 
 MAX_MEMORY_BYTES = 64 << 20
 RETRY_PAUSES_S = (0.2, 2.0)
@@ -30,7 +30,7 @@ TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 _CHUNK_BYTES = _STACK_BYTES = 1 << 20
 
 
-class _Temporary(Failed):
+class _Temporary(FetchError):
     """A repeat may succeed."""
 
 
@@ -43,7 +43,7 @@ class _SchemeGuard(urllib.request.BaseHandler):
     def default_open(self, request: urllib.request.Request) -> None:
         scheme = request.full_url.partition(":")[0].lower()
         if scheme not in self._allowed:
-            raise Failed(f"the server redirects to a less secure protocol, {scheme}; name the final URL")
+            raise FetchError(f"the server redirects to a less secure protocol, {scheme}; name the final URL")
         self._allowed = {scheme, "https"}
 
 
@@ -58,14 +58,14 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
 
 
 def refuse_loopback(proxy_ports: set[int], event: str, arguments: tuple[Any, ...]) -> None:
-    """An audit hook (PEP 578) that raises Failed before a connection to the host's loopback, except to a proxy's port.
-    It sees the resolved address, so it also covers names and redirects."""
+    """An audit hook (PEP 578) that raises FetchError before a connection to the host's loopback, except to a proxy's
+    port. It sees the resolved address, so it also covers names and redirects."""
     if event == "socket.connect":
         host, port, *_ = arguments[1]
         address = ipaddress.ip_address(host)
         address = getattr(address, "ipv4_mapped", None) or address
         if (address.is_loopback or address.is_unspecified) and port not in proxy_ports:
-            raise Failed(
+            raise FetchError(
                 f"{host} is the host's loopback, and the task is not on the host's network; use another address"
             )
 
@@ -76,7 +76,7 @@ def _proxy_ports() -> set[int]:
 
 
 def download(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl.SSLContext | None = None) -> None:
-    """Replace the content of `file` with that of `url`. Raises Failed, or OSError for the disk."""
+    """Replace the content of `file` with that of `url`. Raises FetchError, or OSError for the disk."""
     for pause_s in RETRY_PAUSES_S:
         try:
             return _attempt(url, file, max_bytes, stall_s, tls)
@@ -94,24 +94,25 @@ def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl
         with opener.open(request, timeout=stall_s) as response:
             while chunk := response.read1(_CHUNK_BYTES):
                 if file.tell() + len(chunk) + (response.length or 0) > max_bytes:
-                    raise Failed(f"it has more than the {max_bytes} bytes left for the task's files; request more disk")
+                    text = f"it has more than the {max_bytes} bytes left for the task's files; request more disk"
+                    raise FetchError(text)
                 file.write(chunk)
             if response.length:
                 raise _Temporary(f"the connection ended {response.length} bytes before the end of the file")
     except urllib.error.HTTPError as error:
         error.close()
-        kind = _Temporary if error.code in TEMPORARY_STATUSES else Failed
+        kind = _Temporary if error.code in TEMPORARY_STATUSES else FetchError
         raise kind(f"the server answered {error.code} {http.client.responses.get(error.code, '')}") from None
     except (urllib.error.URLError, http.client.HTTPException, ConnectionError, TimeoutError, ssl.SSLError) as error:
         cause = error.reason if isinstance(error, urllib.error.URLError) else error
         if isinstance(cause, TimeoutError):
-            raise Failed(f"the server sent nothing for {stall_s:g} s (fetcher_stall_timeout)") from None
+            raise FetchError(f"the server sent nothing for {stall_s:g} s (fetcher_stall_timeout)") from None
         if isinstance(cause, ssl.SSLCertVerificationError):
             text = f"the server's certificate is not trusted ({cause.verify_message}); see SSL_CERT_FILE of the agent"
-            raise Failed(text) from None
+            raise FetchError(text) from None
         raise _Temporary(f"the download failed: {getattr(cause, 'strerror', '') or type(cause).__name__}") from None
     except (ValueError, OverflowError):
-        raise Failed("the URL, or the one to which the server redirects, is malformed") from None
+        raise FetchError("the URL, or the one to which the server redirects, is malformed") from None
 
 
 def main() -> None:

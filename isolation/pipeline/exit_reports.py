@@ -9,15 +9,65 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
-from typing import TypeVar
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
 
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_REASON_CHARS
-from ...protocol.messages.containers import ContainerExited, ContainerFailed
+from ...protocol.messages.containers import ContainerExited, ContainerFailed, RecoveredContainer
 from ...protocol.ports import Outlet
 from ...protocol.senders import may_send
 from ..containerizer import ACCEPTS
+from .isolator import Ending, Limitation
+
+NOT_KNOWN = "no such container is known here"
+NEVER_RAN = "killed before its command ran"
+RECORD_LOST = "the launcher's record of it is damaged; whether it ran cannot be known"
+
+
+def exit_of(event: dict[str, Any]) -> ContainerExited:
+    """Convert the launcher's exit event to a message. Its `code` is a status, a negative signal number, or None."""
+    code = event["code"]
+    return ContainerExited(
+        ContainerId(event["id"]),
+        exit_status=code if code is not None and code >= 0 else None,
+        signal=-code if code is not None and code < 0 else None,
+        killed=event["killed"],
+        text=event["text"],
+    )
+
+
+def recovered_of(container_id: ContainerId, pid: int, exited: ContainerExited | None) -> RecoveredContainer:
+    """The recovery entry for a container. `exited` is None if it is running."""
+    if exited is None:
+        return RecoveredContainer(container_id, running=True, pid=pid)
+    return RecoveredContainer(
+        container_id,
+        running=False,
+        pid=pid,
+        exit_status=exited.exit_status,
+        signal=exited.signal,
+        killed=exited.killed,
+        text=exited.text,
+        limitation=exited.limitation,
+        statistics=exited.statistics,
+    )
+
+
+def with_cause(exited: ContainerExited, ending: Ending, limited: Limitation | None) -> ContainerExited:
+    """Add the isolators' findings to `exited`: the limit that caused the exit, and the total usage. `limited` is the
+    violation for which an isolator requested the kill."""
+    limitation = ending.limitation or limited
+    texts = (exited.text, limitation.text if limitation is not None else "", ending.note)
+    return replace(
+        exited,
+        text="; ".join(text for text in texts if text),
+        limitation=limitation.kind if limitation is not None else "",
+        statistics=ending.statistics,
+    )
+
 
 H = TypeVar("H")
 EXIT_REPEAT_US = 10_000_000
@@ -59,18 +109,18 @@ class ExitReporter:
         self._agent = sender
         return handler
 
-    def tell(self, message: Message) -> None:
+    def send(self, message: Message) -> None:
         """Send `message` to the agent once."""
         self._outlet.send(self._agent, message)
 
-    def tell_end(self, exited: ContainerExited) -> None:
+    def report_exit(self, exited: ContainerExited) -> None:
         """Send the exit now, and resend it until it is acknowledged."""
-        self.tell(exited)
+        self.send(exited)
         self.repeat_later()
 
-    def tell_failed(self, container_id: ContainerId, reason: str, text: str) -> None:
+    def report_failure(self, container_id: ContainerId, reason: str, text: str) -> None:
         """Report a failed launch."""
-        self.tell(self.remember(ContainerFailed(container_id, reason, text[:MAX_REASON_CHARS])))
+        self.send(self.remember(ContainerFailed(container_id, reason, text[:MAX_REASON_CHARS])))
 
     def remember(self, failed: ContainerFailed) -> ContainerFailed:
         """Store and return `failed`, as the reply to later requests about the container."""
@@ -103,7 +153,7 @@ class ExitReporter:
             return
         waiting = list(islice(self._waiting(), EXITS_A_REPEAT))
         for exited in waiting if not self._held_back else ():
-            self.tell(exited)
+            self.send(exited)
         if waiting:
             self.repeat_later()
 

@@ -11,20 +11,12 @@ from collections.abc import Callable
 from ..images.directory import NotADirectory, Parts, Tree
 from ..images.tar import Source
 from ..inside import INNER_LINKS, open_inside
+from .helper_process import FetchError
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz")
 ZIP_ENDINGS = (".zip",)
 _CHUNK_BYTES = 1 << 20
 _RESERVED_NAMES = ("stdout", "stderr")
-
-
-class FetchError(Exception):
-    """A URI cannot be fetched. The message gives the URI and the reason."""
-
-    def __init__(self, text: str, full: bool = False) -> None:
-        super().__init__(text)
-        self.full = full
-        """Whether the disk was full."""
 
 
 def relative_parts(name: str, what: str) -> Parts:

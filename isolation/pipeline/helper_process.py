@@ -35,22 +35,22 @@ _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
 
 
-class Failed(Exception):
-    """The work failed. `full`: because a disk was full."""
+class FetchError(Exception):
+    """A URI or an image's layer cannot be fetched or unpacked. `full`: because a disk was full."""
 
     def __init__(self, text: str, full: bool = False) -> None:
         super().__init__(text)
         self.full = full
 
 
-def run_apart(
+def run_in_helper(
     program: str, order: Any, source: IO[bytes] | Source, cwd: str, cancelled: threading.Event, *, is_file: bool
 ) -> Any:
     """Run `program`, Python code that ends by calling `answer`, with the request `order` in the directory `cwd`.
     `source` is its standard input: an open file, or a stream to pipe in if `is_file` is False. Blocks, and kills the
     process when `cancelled` is set. Returns the reply.
 
-    Raises Failed, OSError if the process cannot start, and any error from reading `source`.
+    Raises FetchError, OSError if the process cannot start, and any error from reading `source`.
     """
     # Locate the packages without importing them: most agents never need the last one.
     specs = [importlib.util.find_spec(name) for name in ("mesos_actor", "msgspec", "zstandard")]
@@ -74,9 +74,9 @@ def run_apart(
     try:
         answer = json.loads(out)
     except ValueError:
-        raise Failed(_why(process.returncode, err)) from None
+        raise FetchError(_why(process.returncode, err)) from None
     if "error" in answer:
-        raise Failed(answer["error"], answer["full"])
+        raise FetchError(answer["error"], answer["full"])
     return answer["result"]
 
 
@@ -94,12 +94,12 @@ def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event, limit_
     began_s = time.monotonic()
     while True:
         if cancelled.is_set():
-            raise Failed("cancelled")
+            raise FetchError("cancelled")
         try:
             return process.communicate(timeout=_POLL_S)
         except subprocess.TimeoutExpired:
             if limit_s is not None and time.monotonic() - began_s > limit_s:
-                raise Failed(f"it takes more than {limit_s} s") from None
+                raise FetchError(f"it takes more than {limit_s} s") from None
 
 
 def _why(status: int, err: bytes) -> str:
@@ -142,7 +142,7 @@ def answer(work: Callable[[IO[bytes]], Any], max_memory_bytes: int, user: tuple[
     try:
         with open(0, "rb", closefd=False) as source:
             told = {"result": work(source)}
-    except Failed as error:
+    except FetchError as error:
         told = {"error": str(error), "full": error.full}
     except MemoryError:
         told = {"error": f"it takes more than {max_memory_bytes >> 20} MiB of memory", "full": False}

@@ -29,8 +29,9 @@ Source: Mesos src/slave/containerizer/mesos/isolator.hpp (prepare, isolate, watc
 
 from __future__ import annotations
 
+import asyncio
 import threading
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, Protocol
@@ -42,12 +43,13 @@ from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer, Usage
 from ...protocol.messages.values import NO_LIMITS, Statistics
 from ..outlet import Outlet
-from .exec_contexts import ExecContext, ExecContexts
+from .records import ExecContext, ExecContexts
+from .threads import Threads
 
 
 class IsolatorError(MesosActorError):
-    """An isolator cannot fulfil a request. `reason` is a ContainerFailed reason; the message gives the rejected request
-    and the fix."""
+    """A launch or an update cannot be carried out. `reason` is a ContainerFailed reason; the message gives the rejected
+    request and the fix."""
 
     def __init__(self, reason: str, text: str) -> None:
         super().__init__(text)
@@ -324,3 +326,56 @@ def _merged(before: Contribution, added: Contribution, name: str) -> Contributio
         sandbox=added.sandbox or before.sandbox,
         fields=fields,
     )
+
+
+INTERVAL_S = 2.0
+
+Action = Callable[[IsolatorContext], None]
+"""What a repair leaves for the loop's thread: a log line, or the termination of a container."""
+
+
+class PeriodicIsolator(BaseIsolator):
+    """Calls `repair` every `interval_s`, and runs the actions that it returns. A MesosActorError or OSError is
+    logged as `failure_event`, unless the previous call raised the same."""
+
+    name = "periodic"
+
+    def __init__(
+        self, repair: Callable[[], Sequence[Action]], failure_event: str, interval_s: float = INTERVAL_S
+    ) -> None:
+        self._repair = repair
+        self._failure_event = failure_event
+        self._interval_s = interval_s
+        self._threads: Threads | None = None
+        self._closed = False
+        self._error = ""
+
+    def start(self, watch: IsolatorContext) -> None:
+        self._watch = watch
+        self._loop = asyncio.get_running_loop()
+        self._threads = Threads(self._loop, 1, self.name, lambda: self._closed)
+        self._loop.call_later(self._interval_s, self._on_timer)
+
+    def close(self) -> None:
+        self._closed = True
+        if self._threads is not None:
+            self._threads.close()
+
+    def _on_timer(self) -> None:
+        if self._threads is not None and not self._closed:
+            self._threads.run(self._try, self._on_tried)
+
+    def _try(self) -> tuple[Sequence[Action], str]:
+        try:
+            return self._repair(), ""
+        except (MesosActorError, OSError) as error:
+            return (), str(error)
+
+    def _on_tried(self, result: tuple[Sequence[Action], str]) -> None:
+        actions, error = result
+        if error and error != self._error:
+            self._watch.log(self._failure_event, level="warning", text=error)
+        self._error = error
+        for action in actions:
+            action(self._watch)
+        self._loop.call_later(self._interval_s, self._on_timer)

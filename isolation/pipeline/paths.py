@@ -43,11 +43,6 @@ def sandboxes_of(work_dir: Path) -> Path:
     return work_dir / "sandboxes"
 
 
-def roots_of(work_dir: Path) -> Path:
-    """The directory that has, for each container with an image, a directory with its writes to that image."""
-    return work_dir / "roots"
-
-
 def make_sandboxes(work_dir: Path) -> None:
     """Create the directory of all sandboxes, and mark it as a top directory (`chattr +T`). Raises OSError.
 

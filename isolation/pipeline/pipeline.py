@@ -36,14 +36,12 @@ from ...protocol.messages.containers import (
 from ...protocol.messages.values import Command
 from ...protocol.ports import Outlet
 from ..launcher.client import IDLE_S
-from .answers import NEVER_RAN, NOT_KNOWN
-from .cleanup import Cleaner
-from .container_table import Container, ContainerTable
-from .exit_reports import EXIT_REPEAT_US, ExitReporter
+from .container_table import Cleaner, Container, ContainerTable
+from .exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter
 from .fetch import DEFAULT_SOURCES, Sources
 from .isolator import BaseIsolator, Contribution, Isolation, IsolatorError, Limitation
 from .paths import make_sandboxes
-from .preparation import NotPrepared, Preparation, Sandbox, queue_of
+from .preparation import Preparation, Sandbox, queue_of
 from .threads import Threads
 from .usage import measure
 
@@ -94,17 +92,17 @@ class ProcessContainerizer:
         """Find or start the launcher. Raises OSError when the work directory cannot be used, MesosActorError when an
         isolator cannot work on this host."""
         self._outlet = outlet
-        self._ends = ExitReporter(outlet, self._table.exits, self._exit_repeat_us)
-        self._ends.hold_back(True)
+        self._reporter = ExitReporter(outlet, self._table.exits, self._exit_repeat_us)
+        self._reporter.hold_back(True)
         loop = asyncio.get_running_loop()
         self._threads = Threads(loop, PREPARE_THREADS, "containerizer", lambda: self._closed)
         self._cleaner = Cleaner(self._isolation, outlet, loop, self._exit_repeat_us, lambda: self._closed)
         make_sandboxes(self._work_dir)
         self._isolation.start(self)
-        self._table.start(outlet, self._ends, self._cleaner)
+        self._table.start(outlet, self._reporter, self._cleaner)
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        handler = self._ends.handler_of(sender, principal, message, self._HANDLERS)
+        handler = self._reporter.handler_of(sender, principal, message, self._HANDLERS)
         if handler is not None:
             handler(self, message)
 
@@ -115,7 +113,7 @@ class ProcessContainerizer:
         """Disconnect from the launcher, which keeps running while it has running containers."""
         self.on_flush()
         self._closed = True
-        self._ends.close()
+        self._reporter.close()
         for container in self._containers.values():
             if container.preparing:
                 container.preparing.set()
@@ -138,24 +136,24 @@ class ProcessContainerizer:
 
     def _on_launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
-        failed = self._ends.failed(container_id)
+        failed = self._reporter.failed(container_id)
         known = self._containers.get(container_id)
         if failed is not None:
-            self._ends.tell(failed)
+            self._reporter.send(failed)
         elif known is not None:
             known.launch = known.launch or message
-            self._tell_what_is_known(container_id, known)
+            self._report_state(container_id, known)
         elif len(self._containers) >= MAX_CONTAINERS:
             self._table.fail(container_id, "spawn", f"this agent holds {MAX_CONTAINERS} containers, its bound")
         else:
             self._table.add(message)
             self._prepare(message)
 
-    def _tell_what_is_known(self, container_id: ContainerId, container: Container) -> None:
+    def _report_state(self, container_id: ContainerId, container: Container) -> None:
         if container.pid:
-            self._ends.tell(ContainerStarted(container_id, container.pid))
+            self._reporter.send(ContainerStarted(container_id, container.pid))
         if container.exit is not None:
-            self._ends.tell(container.exit)
+            self._reporter.send(container.exit)
 
     def _prepare(self, message: LaunchContainer) -> None:
         """Prepare and launch the container. Preparation runs on a thread if it may block."""
@@ -165,40 +163,40 @@ class ProcessContainerizer:
                 self._prepare_slowly(message, sandbox)
             else:
                 self._launch(message, sandbox, self._preparation.contribution(message, sandbox))
-        except NotPrepared as error:
+        except IsolatorError as error:
             self._table.fail(message.container_id, error.reason, error.text)
 
     def _launch(self, message: LaunchContainer, sandbox: Sandbox, added: Contribution) -> None:
         try:
             self._client.launch(message.container_id, self._preparation.fields(message, sandbox, added))
-        except (NotPrepared, ValueError) as error:
-            reason = error.reason if isinstance(error, NotPrepared) else "spawn"
+        except (IsolatorError, ValueError) as error:
+            reason = error.reason if isinstance(error, IsolatorError) else "spawn"
             self._table.fail(message.container_id, reason, str(error))
 
     def _prepare_slowly(self, message: LaunchContainer, sandbox: Sandbox) -> None:
         container = self._containers[message.container_id]
         if is_full_for(message.team, len(self._preparing), MAX_PREPARING, self._preparing.values()):
-            raise NotPrepared("fetch", f"{len(self._preparing)} containers wait for their files already")
+            raise IsolatorError("fetch", f"{len(self._preparing)} containers wait for their files already")
         self._preparing[container] = message.team
         container.preparing = cancelled = threading.Event()
 
-        def work() -> Contribution | NotPrepared:
+        def work() -> Contribution | IsolatorError:
             try:
                 return self._preparation.slowly(message, sandbox, cancelled)
-            except NotPrepared as error:
-                return NotPrepared(error.reason, error.text)  # its traceback would keep all data that was read
+            except IsolatorError as error:
+                return IsolatorError(error.reason, error.text)  # its traceback would keep all data that was read
 
         self._threads.run(work, lambda done: self._on_prepared(message, sandbox, container, done), queue_of(message))
 
     def _on_prepared(
-        self, message: LaunchContainer, sandbox: Sandbox, container: Container, done: Contribution | NotPrepared
+        self, message: LaunchContainer, sandbox: Sandbox, container: Container, done: Contribution | IsolatorError
     ) -> None:
         self._preparing.pop(container, None)
         container.preparing = None
         container_id = message.container_id
         if self._containers.get(container_id) is not container or container.exit is not None:
             self._cleaner.add(container_id)  # killed or forgotten meanwhile
-        elif isinstance(done, NotPrepared):
+        elif isinstance(done, IsolatorError):
             self._table.fail(container_id, done.reason, done.text)
         else:
             self._launch(container.launch or message, sandbox, done)
@@ -215,15 +213,15 @@ class ProcessContainerizer:
             elif container.limitation is None:
                 container.limitation = Limitation(message.limitation, message.text)
         if container is None:
-            failed = self._ends.failed(message.container_id)
+            failed = self._reporter.failed(message.container_id)
             if failed is not None:
-                self._ends.tell(failed)
+                self._reporter.send(failed)
             elif self._table.listed:
-                self._ends.tell(ContainerExited(message.container_id, killed=True, text=NOT_KNOWN))
+                self._reporter.send(ContainerExited(message.container_id, killed=True, text=NOT_KNOWN))
             else:
                 self._client.kill(message.container_id, message.grace_ms)
         elif container.exit is not None:
-            self._ends.tell(container.exit)
+            self._reporter.send(container.exit)
         elif container.preparing:
             container.preparing.set()
             self._table.ended(container, ContainerExited(message.container_id, killed=True, text=NEVER_RAN))
@@ -231,7 +229,7 @@ class ProcessContainerizer:
             self._client.kill(message.container_id, max(0, message.grace_ms))
 
     def _on_forget(self, message: ForgetContainer) -> None:
-        self._ends.forget(message.container_id)
+        self._reporter.forget(message.container_id)
         container = self._containers.get(message.container_id)
         if container is None:
             return
@@ -245,7 +243,7 @@ class ProcessContainerizer:
         container = self._containers.get(message.container_id)
         if container is None or container.exit is not None:
             text = "" if container is not None else NOT_KNOWN
-            self._ends.tell(FileData(message.operation_id, message.offset_bytes, 0, error=text, closed=True))
+            self._reporter.send(FileData(message.operation_id, message.offset_bytes, 0, error=text, closed=True))
         else:
             self._client.feed(
                 message.container_id, message.operation_id, message.offset_bytes, message.data, message.end
@@ -283,14 +281,11 @@ class ProcessContainerizer:
         """For isolators: one structured log line."""
         self._outlet.log(event, level, **fields)
 
-    # -- recovering and measuring --------------------------------------------------------------------------------------
-
-    def _on_recover(self, message: RecoverContainers) -> None:
-        self._table.on_recover(message)
+    # -- measuring -----------------------------------------------------------------------------------------------------
 
     def _on_measure(self, message: MeasureContainers) -> None:
         if self._measuring >= MAX_MEASUREMENTS_WAITING:
-            self._ends.tell(ContainerUsage((), message.operation_id))
+            self._reporter.send(ContainerUsage((), message.operation_id))
             return
         pids = {
             container_id: container.pid
@@ -311,14 +306,14 @@ class ProcessContainerizer:
 
     def _on_measured(self, usage: ContainerUsage) -> None:
         self._measuring -= 1
-        self._ends.tell(usage)
+        self._reporter.send(usage)
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,
         UpdateContainer: _on_update,
         KillContainer: _on_kill,
         ForgetContainer: _on_forget,
-        RecoverContainers: _on_recover,
+        RecoverContainers: lambda self, message: self._table.on_recover(message),
         MeasureContainers: _on_measure,
         WriteFile: _on_write,
     }

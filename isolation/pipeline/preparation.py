@@ -22,23 +22,13 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ..privacy.plan import with_privacy
-from .command import (
-    CommandError,
-    Owner,
-    argv_of,
-    directory_of,
-    environment_of,
-    host_identity,
-    owner_of,
-)
-from .exec_contexts import ExecContexts
+from .command import CommandError, Owner, argv_of, directory_of, environment_of, host_identity, limits_of, owner_of
 from .fetch import Sources, fetch
-from .fetch_target import FetchError
-from .group_volumes import make_group_volumes
+from .helper_process import FetchError
 from .isolator import Contribution, Isolation, IsolatorError, context_of
 from .paths import make_sandbox, sandbox_of
-from .rlimits import limits_of
-from .volume_paths import link_volumes
+from .records import ExecContexts
+from .volumes import link_volumes, make_group_volumes
 
 _FULL = (28, 122)  # ENOSPC, EDQUOT
 
@@ -47,15 +37,6 @@ def queue_of(launch: LaunchContainer) -> str:
     """The thread queue for a slow launch. A tenant with downloads, and each team, has its own: a slow server or a
     large archive delays no other."""
     return launch.tenant if launch.private or any(uri.is_download for uri in launch.command.uris) else ""
-
-
-class NotPrepared(Exception):
-    """Preparation failed. `reason` is a ContainerFailed reason."""
-
-    def __init__(self, reason: str, text: str) -> None:
-        super().__init__(text)
-        self.reason = reason
-        self.text = text
 
 
 class Sandbox(msgspec.Struct, frozen=True):
@@ -85,7 +66,7 @@ class Preparation:
         return bool(launch.command.uris or (launch.volumes and launch.team_name)) or self._isolation.slow(launch)
 
     def make_sandbox(self, launch: LaunchContainer) -> Sandbox:
-        """Create the container's directory with the correct owner. Raises NotPrepared."""
+        """Create the container's directory with the correct owner. Raises IsolatorError."""
         try:
             path = sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
             container = launch.command.container
@@ -95,33 +76,30 @@ class Preparation:
             if owner is not None:
                 os.chown(path, owner.user_id, owner.group_id)
         except InvalidInput as error:
-            raise NotPrepared("sandbox", str(error)) from None
+            raise IsolatorError("sandbox", str(error)) from None
         except CommandError as error:
-            raise NotPrepared("spawn", str(error)) from None
+            raise IsolatorError("spawn", str(error)) from None
         except OSError as error:
             reason = "full" if error.errno in _FULL else "host" if error.errno == errno.ENOENT else "sandbox"
             text = f"cannot make the sandbox: {error.strerror}: {error.filename}"
-            raise NotPrepared(reason, text) from None
+            raise IsolatorError(reason, text) from None
         return Sandbox(path, owner)
 
     def contribution(
         self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event | None = None
     ) -> Contribution:
-        """Prepare the isolators and return their merged contribution. Raises NotPrepared after rolling back."""
+        """Prepare the isolators and return their merged contribution. Raises IsolatorError after rolling back."""
         if launch.command.group_volumes:
             try:
                 make_group_volumes(launch, sandbox.path)
             except (InvalidInput, OSError) as error:
-                raise NotPrepared("sandbox", f"group_volumes: {error}") from None
+                raise IsolatorError("sandbox", f"group_volumes: {error}") from None
         if launch.volumes and not launch.command.image:
             try:
                 link_volumes(launch, sandbox.path)
             except (InvalidInput, OSError) as error:
-                raise NotPrepared("sandbox", str(error)) from None
-        try:
-            added = self._isolation.prepare(launch, sandbox.path, cancelled)
-        except IsolatorError as error:
-            raise NotPrepared(error.reason, error.text) from None
+                raise IsolatorError("sandbox", str(error)) from None
+        added = self._isolation.prepare(launch, sandbox.path, cancelled)
         return self._with_privacy(launch, sandbox, added) if launch.private or launch.secrets else added
 
     def _with_privacy(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:
@@ -129,27 +107,25 @@ class Preparation:
             added = with_privacy(added, launch, sandbox.path, self._work_dir, self._sources.hidden)
             ExecContexts(self._work_dir).write(launch.container_id, context_of(added))
         except (InvalidInput, OSError) as error:
-            raise NotPrepared("host", f"cannot prepare the task's secrets and privacy: {error}") from None
+            raise IsolatorError("host", f"cannot prepare the task's secrets and privacy: {error}") from None
         return added
 
     def slowly(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:
-        """Fetch the files, then prepare the isolators. Runs on a thread. Raises only NotPrepared."""
+        """Fetch the files, then prepare the isolators. Runs on a thread. Raises only IsolatorError."""
         try:
             if launch.command.uris:
                 self._fetch(launch, sandbox, cancelled)
             if cancelled.is_set():
-                raise NotPrepared("fetch", "cancelled")
+                raise IsolatorError("fetch", "cancelled")
             return self.contribution(launch, sandbox, cancelled)
         except FetchError as error:
-            raise NotPrepared("fetch-full" if error.full else "fetch", str(error)) from None
+            raise IsolatorError("fetch-full" if error.full else "fetch", str(error)) from None
         except CommandError as error:
-            raise NotPrepared("spawn", str(error)) from None
-        except IsolatorError as error:
-            raise NotPrepared(error.reason, error.text) from None
-        except NotPrepared:
+            raise IsolatorError("spawn", str(error)) from None
+        except IsolatorError:
             raise
         except Exception as error:  # noqa: BLE001 - a bug of ours must not leave the launch without an answer
-            raise NotPrepared("fetch", f"internal error while preparing the launch: {error!r}") from None
+            raise IsolatorError("fetch", f"internal error while preparing the launch: {error!r}") from None
 
     def _fetch(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> None:
         owner, uris = sandbox.owner, launch.command.uris
@@ -167,7 +143,7 @@ class Preparation:
             fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
 
     def fields(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> dict[str, Any]:
-        """Build the launch request for the launcher (launcher/wire.py). Raises NotPrepared."""
+        """Build the launch request for the launcher (launcher/wire.py). Raises IsolatorError."""
         extra = {}
         if launch.executor and self._executor_environment is not None:
             extra = self._executor_environment(launch.container_id)
@@ -181,7 +157,7 @@ class Preparation:
                 fields["user"] = launch.command.user if owner_of(launch.command.user) else ""
             limits = limits_of(launch.command.rlimits)
         except CommandError as error:
-            raise NotPrepared("spawn", str(error)) from None
+            raise IsolatorError("spawn", str(error)) from None
         if launch.private:
             fields["team"] = launch.team
         if launch.command.input:

@@ -3,24 +3,84 @@
 Each file is `<directory>/<digest of the container's id>` and has a checksum. Files are not synced, because no container
 survives a host crash, and a record is always written before its container is created. An unreadable record is therefore
 obsolete if it predates the current boot, and damaged otherwise.
+
+`<work_dir>/exec/<container>` has the environment and confinement that isolators gave a container, so that exec sessions
+get the same. Most containers have none, and no file.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import hashlib
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from ...protocol.errors import StorageError
+from ...protocol.errors import InvalidInput, StorageError
 from ...protocol.ids import ContainerId
 from ...runtime.checksummed import Unusable, seal, unseal
 from ...runtime.file_names import naming
+from .paths import directory_name
+
+_CONTEXT_MAGIC = b"mactexe\n"
+_CONTEXT_VERSION = 1
+
+
+class ExecContext(msgspec.Struct, frozen=True):
+    """The parts of a Contribution (isolator.py) that apply to every process of the container."""
+
+    defaults: Mapping[str, str] = {}
+    env: Mapping[str, str] = {}
+    sandbox: str = ""
+    confine: Mapping[str, Any] = {}
+    limits: Mapping[str, Any] = {}
+
+
+_EMPTY = ExecContext()
+
+
+class ExecContexts:
+    """The contexts of one agent. Thread-safe. Every method raises OSError."""
+
+    def __init__(self, work_dir: Path) -> None:
+        self._directory = work_dir / "exec"
+
+    def write(self, container_id: ContainerId, context: ExecContext) -> None:
+        """Store the context, unless it is empty."""
+        if context != _EMPTY:
+            self._directory.mkdir(mode=0o700, exist_ok=True)
+            self._path(container_id).write_bytes(
+                seal(_CONTEXT_MAGIC, _CONTEXT_VERSION, msgspec.msgpack.encode(context))
+            )
+
+    def read(self, container_id: ContainerId) -> ExecContext:
+        """Return the context; an empty one if none is stored. Raises StorageError if the file is damaged."""
+        path = self._path(container_id)
+        try:
+            return msgspec.msgpack.decode(unseal(_CONTEXT_MAGIC, _CONTEXT_VERSION, path.read_bytes()), type=ExecContext)
+        except FileNotFoundError:
+            return _EMPTY
+        except (Unusable, msgspec.DecodeError) as error:
+            raise StorageError(f"{path}: is damaged: {error}; launch the task again") from None
+
+    def remove(self, container_id: ContainerId) -> None:
+        """Remove the context, if one is stored."""
+        with contextlib.suppress(InvalidInput):  # an invalid id has no file
+            self._path(container_id).unlink(missing_ok=True)
+
+    def others(self, kept: Collection[ContainerId]) -> list[ContainerId]:
+        """Return the containers that have a context and are not in `kept`."""
+        names = {directory_name("container_id", container_id) for container_id in kept}
+        return [ContainerId(path.name) for path in self._directory.glob("*") if path.name not in names]
+
+    def _path(self, container_id: ContainerId) -> Path:
+        return self._directory / directory_name("container_id", container_id)
+
 
 R = TypeVar("R", bound=msgspec.Struct)
 

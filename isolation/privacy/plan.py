@@ -1,26 +1,85 @@
-"""Adds a launch's secrets and, for a private launch, the hiding of the agent's directories to its contribution."""
+"""Adds a launch's secrets and, for a private launch, the hiding of the agent's directories to its contribution.
+
+A team's task without an image also gets a /tmp, /var/tmp, /proc and cgroup tree that show no other task. `confine` has
+the fields of confinement/entry.py, `kept` the task's own directories, and `cgroup` the path of its cgroup.procs.
+"""
 
 from __future__ import annotations
 
 import functools
 import os
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
+import mesos_actor
+
 from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.validation import capabilities
 from ..cgroups.tree import tree_of
-from ..pipeline import volume_paths
+from ..inside import real_path
+from ..pipeline import volumes as volume_paths
 from ..pipeline.command import directory_of
 from ..pipeline.fetch import MEMORY_DIRECTORY, Hidden
 from ..pipeline.isolator import Contribution
 from ..pipeline.paths import directory_name, sandboxes_of
-from . import own_view
 from .secret_files import SecretFiles
+
+TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
+"""Directory -> its name in the sandbox, where the task's disk limit counts it."""
+_EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
+
+
+def _view_of_agents_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
+    """For a task of root or of the agent's user. It gets a pid namespace: `hidepid` cannot be mounted in a user
+    namespace without one, and would hide the task from its own checks, which have other Landlock domains."""
+    if "/sys" not in (read_only := confine.get("read_only_paths", ())):  # that user owns the files of all cgroups
+        confine = confine | {"read_only_paths": [*read_only, "/sys"]}
+    if not confine.get("proc") and _may_replace_proc():
+        confine = confine | {"namespaces": [*confine["namespaces"], "pid"], "proc": True}
+    return _with_own_files(confine, sandbox, kept, cgroup)
+
+
+def _view_of_other_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
+    """For a task of an ordinary user under root. It sees only that user's processes, which costs no further fork."""
+    if not confine.get("proc") and _may_replace_proc():
+        confine = confine | {"proc": True, "hidepid": True}
+    return _with_own_files(confine, sandbox, kept, cgroup)
+
+
+def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
+    if cgroup:  # the others have their tasks' names; runtimes read their limits from their own
+        own = Path(cgroup).parent
+        hidden = [*confine["hidden"], list(Hidden.of(Path(tree_of(str(own)))))]
+        confine = confine | {"hidden": hidden, "kept": [*confine["kept"], str(own)]}
+    targets = [os.path.normpath(volume["target"]) for volume in confine.get("volumes", ())]
+    paths = {form for path in (*kept, *targets, *_program()) for form in (path, real_path(path))}
+    names = {directory: name for directory, name in _temporary().items() if directory not in targets}
+    below = sorted(path for path in paths if path.startswith(tuple(f"{directory}/" for directory in names)))
+    return confine | {"own_temporary": [sandbox, names, below]}
+
+
+@functools.cache
+def _temporary() -> dict[str, str]:
+    return {os.path.realpath(path): name for path, name in TEMPORARY.items() if Path(path).is_dir()}
+
+
+def _program() -> tuple[str, ...]:
+    """The agent's installation, which workers and executors run. In a trial it may be below /tmp."""
+    return sys.prefix, sys.base_prefix, str(Path(mesos_actor.__file__).parents[1])
+
+
+@functools.cache
+def _may_replace_proc() -> bool:
+    """False if a container around the agent covers parts of /proc. A new one would fail, or uncover them."""
+    lines = Path("/proc/self/mountinfo").read_text(errors="replace").splitlines()
+    points = (line.split(" ")[4] for line in lines)
+    return not any(point.startswith("/proc/") and point not in _EMPTY_MOUNT_POINTS for point in points)
+
 
 SECRETS_INSIDE = "/run/secrets"
 """The directory of the secrets in a container with an image, as in Docker."""
@@ -57,13 +116,13 @@ def with_privacy(
             confine = _namespace(confine) | {"hidden": [list(one) for one in everything], "cwd": directory}
             confine["kept"] = list(dict.fromkeys(kept))
             if launch.is_of_a_team:
-                confine = own_view.of_agents_user(_with_own_memory(confine), sandbox, kept, fields.get("cgroup", ""))
+                confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept, fields.get("cgroup", ""))
         elif launch.is_of_a_team and _may_mount():
             if "cwd" not in confine:
                 fields["chdir"] = directory  # as the task's user: root may not enter a home directory on NFS
             in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
             confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
-            confine = own_view.of_other_user(confine, sandbox, kept, fields.get("cgroup", ""))
+            confine = _view_of_other_user(confine, sandbox, kept, fields.get("cgroup", ""))
     elif launch.is_of_a_team and "cgroup" in fields:  # in a user namespace, an image may have the host's /sys
         confine["masked"] = [*confine.get("masked", ()), tree_of(str(Path(fields["cgroup"]).parent))]
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:

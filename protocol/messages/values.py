@@ -343,7 +343,7 @@ class AgentInfo(Value, frozen=True):
     http_port: int = 0
     """The HTTP port on the host of `address`; 0: none."""
     unenforced: Few[Id[str]] = ()
-    """What keeps it from separating teams, such as `cgroups` or `project-quotas`: see isolation/unenforced.py."""
+    """What keeps it from separating teams, such as `cgroups` or `project-quotas`: see isolation/selection.py."""
 
 
 class TaskReport(Value, frozen=True):

@@ -11,8 +11,8 @@ from typing import ClassVar, NoReturn
 
 from msgspec.structs import replace
 
-from ...actors.agent_parts.ended_tasks import acknowledged_streams
 from ...actors.agent_parts.workload import TaskRun as AgentRun
+from ...actors.agent_parts.workload import acknowledged_streams
 from ...actors.master import Master
 from ...actors.master_parts.tables.entries import AgentEntry
 from ...protocol.errors import DiskFull, InternalError

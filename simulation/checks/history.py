@@ -140,7 +140,7 @@ class EndsAreRemembered(ClusterInvariant):
         for agent in self.sim.agents:
             entry = master.cluster.agents.get(agent.agent_id) if agent.up else None
             if entry is not None and entry.connected and agent.actor.registration.connected:
-                if entry.reports != agent.actor.reports.unasked != self._reports.get(agent.agent_id, 0):
+                if entry.reports != agent.actor.reports.sent_end_reports != self._reports.get(agent.agent_id, 0):
                     continue  # a report was lost, and the Pong that reveals the loss has not arrived yet
                 for task in agent.actor.workload.ended:
                     self._judge(master, task, since_us)

@@ -13,8 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
-from ...isolation.pipeline.answers import NOT_KNOWN, recovered_of
-from ...isolation.pipeline.exit_reports import ExitReporter
+from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -256,11 +255,11 @@ class FakeContainerizer:
         container_id = message.container_id
         known = self._survivors.containers.get(container_id)
         if failed := self._ends.failed(container_id):
-            self._ends.tell(failed)
+            self._ends.send(failed)
         elif known is not None:
-            self._ends.tell(ContainerStarted(container_id, known.pid))
+            self._ends.send(ContainerStarted(container_id, known.pid))
             if known.ended:
-                self._ends.tell(known.exited)
+                self._ends.send(known.exited)
         else:
             self._launch(message)
 
@@ -277,7 +276,7 @@ class FakeContainerizer:
             run = Run(fails="spawn", text=f"container: {problem}")
         if run.fails:
             failed = self._ends.remember(ContainerFailed(container_id, run.fails, run.text))
-            self._later(SPAWN_US, lambda: self._ends.tell(failed))
+            self._later(SPAWN_US, lambda: self._ends.send(failed))
             return
         now_us = self._outlet.now_us()
         duration_us = _FOREVER_US if run.duration_us is None else run.duration_us
@@ -326,7 +325,7 @@ class FakeContainerizer:
                 self._survivors.written_files[container_id] = container.run.written_files
                 self._survivors.written_bytes[container_id] = container.run.written_bytes
                 self._survivors.when_written()
-            self._ends.tell(ContainerStarted(container_id, container.pid))
+            self._ends.send(ContainerStarted(container_id, container.pid))
             self._watch(container_id)
             if container.launch.executor and self._processes is not None and not container.ended:
                 self._processes.begin(container.launch)
@@ -349,7 +348,7 @@ class FakeContainerizer:
             return
         self._set_ended(container)
         if not container.lose_notice:
-            self._ends.tell(container.exited)
+            self._ends.send(container.exited)
         self._ends.repeat_later()
 
     def _set_ended(self, container: FakeContainer) -> None:
@@ -371,11 +370,11 @@ class FakeContainerizer:
         container_id = message.container_id
         container = self._survivors.containers.get(container_id)
         if failed := self._ends.failed(container_id):
-            self._ends.tell(failed)
+            self._ends.send(failed)
         elif container is None:
-            self._ends.tell(ContainerExited(container_id, killed=True, text=NOT_KNOWN))
+            self._ends.send(ContainerExited(container_id, killed=True, text=NOT_KNOWN))
         elif container.ended:
-            self._ends.tell(container.exited)
+            self._ends.send(container.exited)
         else:
             self._kill(container_id, container, max(0, message.grace_ms) * 1_000)
             if message.limitation:
@@ -421,7 +420,7 @@ class FakeContainerizer:
             else:
                 exited = container.exited if container.ended else None
                 found.append(recovered_of(container_id, container.pid, exited))
-        self._ends.tell(ContainersRecovered(tuple(found)))
+        self._ends.send(ContainersRecovered(tuple(found)))
         self._ends.repeat_later()
 
     def _on_measure(self, message: MeasureContainers) -> None:
@@ -432,7 +431,7 @@ class FakeContainerizer:
             if container is not None and not container.ended:
                 cpu_ms = (now_us - container.started_us) * container.run.cpus_milli // 1_000_000
                 usages.append(Usage(container_id, 1, cpu_ms, container.run.rss_bytes, now_us))
-        self._ends.tell(ContainerUsage(tuple(usages), message.operation_id))
+        self._ends.send(ContainerUsage(tuple(usages), message.operation_id))
 
     def _on_write(self, message: WriteFile) -> None:
         container = self._survivors.containers.get(message.container_id)
@@ -445,7 +444,7 @@ class FakeContainerizer:
             if whole := message.end and taken == message.offset_bytes + len(message.data):
                 container.ends_us = min(container.ends_us, self._true_us() + SPAWN_US)
                 self._watch(message.container_id)
-        self._ends.tell(FileData(message.operation_id, taken, taken, closed=whole))
+        self._ends.send(FileData(message.operation_id, taken, taken, closed=whole))
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,
@@ -503,7 +502,7 @@ class StoppableContainerizer(FakeContainerizer):
             self._outlet.send(local("agent"), ReportCondition("launcher", "it does not answer", blocks_launches=True))
         if self._probes >= LATE_PROBES:
             for container_id in [container_id for container_id, _ in self._waiting if container_id is not None]:
-                self._ends.tell_failed(container_id, "host", "the launcher does not answer; nothing was started")
+                self._ends.report_failure(container_id, "host", "the launcher does not answer; nothing was started")
             self._waiting = [(container_id, call) for container_id, call in self._waiting if container_id is None]
         self._outlet.call_later(PROBE_US, self._probe)
 

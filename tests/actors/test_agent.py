@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import CancelTimer, Context, Log, Persist, Send, SetTimer, Stop
 from mesos_actor.actors.agent import Agent
-from mesos_actor.actors.agent_parts.registration import MAX_HELD_TASKS
+from mesos_actor.actors.agent_parts.registration import MAX_QUEUED_TASKS
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import (
     Address,
@@ -441,7 +441,7 @@ def test_an_order_of_the_master_that_is_being_asked_waits_for_its_answer(
 @pytest.mark.parametrize("why", ["link", "condition", "many"])
 def test_an_order_that_waited_may_come_to_nothing(why: str) -> None:
     bench = Bench()
-    tasks = [command(f"t{number}") for number in range(MAX_HELD_TASKS + 1 if why == "many" else 1)]
+    tasks = [command(f"t{number}") for number in range(MAX_QUEUED_TASKS + 1 if why == "many" else 1)]
     bench.tell(M1, run(*tasks))
     if why == "link":
         bench.lose("tcp://10.0.0.1:5050")
@@ -485,7 +485,7 @@ def test_a_registration_is_meant_for_one_term_and_says_what_was_true_in_it(bench
 
     between = msgspec.structs.replace(registered(), attempt=again.attempt, term=Term(4))
     bench.tell(M1, between)
-    assert bench.agent.registration.seeking
+    assert bench.agent.registration.is_searching
     bench.tell(M2, msgspec.structs.replace(registered(), attempt=again.attempt, term=Term(5)))
     assert bench.agent.registration.connected
     bench.tell(M2, refused)

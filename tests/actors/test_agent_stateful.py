@@ -18,7 +18,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from mesos_actor.actors.actor import CancelTimer, Context, Persist, Send, SetTimer
 from mesos_actor.actors.agent import Agent
-from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
+from mesos_actor.actors.agent_parts.workload import acknowledged_streams
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import (
     Address,

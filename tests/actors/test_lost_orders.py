@@ -198,7 +198,7 @@ def register(container: ContainerId, *unheard: str) -> RegisterExecutor:
 def test_an_executor_that_says_nothing_is_asked_and_given_what_it_lacks(bench: Bench) -> None:
     container = launch(bench, custom("t"))
     bench.tell(EXECUTOR, register(container), f"executor:{container}")
-    doubt = f"doubt:{container}"
+    doubt = f"reconcile-executor:{container}"
 
     assert bench.fire(doubt) == [ReconcileExecutor()]
     answered = bench.tell(EXECUTOR, register(container), f"executor:{container}")
@@ -212,6 +212,6 @@ def test_an_executor_is_asked_until_a_killed_task_has_ended(bench: Bench) -> Non
     bench.tell(EXECUTOR, register(container), f"executor:{container}")
     bench.tell(M1, KillTask(Term(3), F, TaskId("t"), 100))
 
-    assert bench.fire(f"doubt:{container}") == [ReconcileExecutor()]
+    assert bench.fire(f"reconcile-executor:{container}") == [ReconcileExecutor()]
     answered: list[Any] = bench.tell(EXECUTOR, register(container, "t"), f"executor:{container}")
     assert KillExecutorTask(TaskId("t"), 100) in answered

@@ -19,8 +19,8 @@ import pytest
 if TYPE_CHECKING:
     from mesos_actor.isolation.cgroups.cgroup import Cgroup
     from mesos_actor.isolation.cgroups.events import CgroupEvents
+    from mesos_actor.isolation.cgroups.files import CgroupUsage
     from mesos_actor.isolation.cgroups.tree import CgroupTree
-    from mesos_actor.isolation.cgroups.usage import CgroupUsage
 
 IN_VM = os.environ.get("MESOS_ACTOR_IN_VM") == "1"
 PATIENCE_S = 200.0

@@ -16,7 +16,7 @@ from mesos_actor.isolation.disk.limit import FIRST_PROJECT
 from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
 from mesos_actor.isolation.linux import LinuxContainerizer
-from mesos_actor.isolation.pipeline.volume_paths import directory_of
+from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import (
@@ -75,7 +75,7 @@ class DiskBench(RealBench):
         """And wait until its isolators have."""
         self.send(*(ForgetContainer(container_id) for container_id in container_ids))
         disk = self._disk()
-        self.until(lambda: not set(container_ids) & set(disk._kept), "taken back")
+        self.until(lambda: not set(container_ids) & set(disk._tracked), "taken back")
         with disk._lock:  # a cleanup holds it until the container's quota is removed too
             pass
 

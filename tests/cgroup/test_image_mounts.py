@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
-from mesos_actor.isolation.images.copy import copy_rootfs
-from mesos_actor.isolation.images.rootfs import RootfsPlan
+from mesos_actor.isolation.images.rootfs import RootfsPlan, copy_rootfs
 from tests.isolation.images.image_files import tree_of
 from tests.isolation.images.test_model import EXAMPLES, Node, unpacked_layers
 

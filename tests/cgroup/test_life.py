@@ -16,11 +16,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
-from mesos_actor.isolation.cgroups.files import CgroupNode
+from mesos_actor.isolation.cgroups.files import CgroupNode, counter, read_file
 from mesos_actor.isolation.cgroups.host import SELF, find
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
 from mesos_actor.isolation.cgroups.tree import CgroupTree, Unusable, make_tree
-from mesos_actor.isolation.cgroups.usage import counter, read_file
 from mesos_actor.protocol.errors import InvalidInput
 
 if TYPE_CHECKING:

@@ -124,7 +124,7 @@ def test_writes_to_a_disk_are_throttled(tree: CgroupTree, run: Run, kit: Kit) ->
     subprocess.run(["modprobe", "brd", "rd_nr=1", "rd_size=16384"], check=True)
     number = Path("/dev/ram0").stat().st_rdev
     device = DeviceLimit(major=os.major(number), minor=os.minor(number), write_bytes=MIB)
-    slow = tree.create("slow", writes_of(Limits(devices=(device,))))
+    slow = tree.create("slow", writes_of(Limits(device=device)))
     free = tree.create("free", writes_of(Limits()))
     copy = "exec dd if=/dev/zero of=/dev/ram0 bs=64k count=32 oflag=direct"
 

@@ -20,8 +20,7 @@ from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
 from mesos_actor.isolation.network.commands import NetworkHost
-from mesos_actor.isolation.network.connections import ConnectionSweeper
-from mesos_actor.isolation.network.isolator import NetworkIsolator
+from mesos_actor.isolation.network.isolator import ConnectionSweeper, NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId

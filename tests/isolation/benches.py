@@ -15,8 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
-from mesos_actor.isolation.launcher.adoption import REAPED_WITHIN_S
-from mesos_actor.isolation.launcher.pidfd import wait_status
+from mesos_actor.isolation.launcher.adoption import REAPED_WITHIN_S, wait_status
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, Principal
 from mesos_actor.protocol.messages.base import Message

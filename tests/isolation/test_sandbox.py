@@ -16,15 +16,42 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.isolation.inside import remove_tree
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
-from mesos_actor.isolation.removal import remove_tree
 from mesos_actor.isolation.sandbox import MAX_READ_BYTES, REMOVED, FileSandbox
+from mesos_actor.isolation.sandbox_browser import inspect_path
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal
+from mesos_actor.protocol.messages.agent_api import InspectPath
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
+
+# Listing and reading a sandbox never leaves it, and never blocks.
+
+
+@pytest.mark.parametrize(
+    ("path", "kind"),
+    [
+        *(("", "directory"), ("inner", "file"), ("nope", "missing"), ("a\0b", "missing")),
+        *((path, "inaccessible") for path in ("..", "../../../secret", "out", "out/secret", "fifo", "/etc", "x" * 300)),
+    ],
+)
+def test_paths(tmp_path: Path, path: str, kind: str) -> None:
+    sandbox = tmp_path / "sandboxes/f/c"
+    sandbox.mkdir(parents=True)
+    (tmp_path / "secret").write_text("secret")
+    (sandbox / "\udcff").write_text("own")
+    (sandbox / "inner").symlink_to("\udcff")
+    (sandbox / "out").symlink_to(tmp_path)
+    os.mkfifo(sandbox / "fifo")
+
+    found = inspect_path(tmp_path, InspectPath(1, FrameworkId("f"), ContainerId("c"), path, 0, 100))
+
+    assert (found.kind, found.data) == (kind, b"own" if kind == "file" else b"")
+    assert [entry.name for entry in found.entries] == ([] if path else ["fifo", "inner", "out", "\ufffd"])
+
 
 FRAMEWORK = FrameworkId("c1-0001")
 A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")

@@ -18,14 +18,13 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts import executors as agent_executors
 from mesos_actor.actors.agent_parts import launches
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
-from mesos_actor.actors.agent_parts.ended_tasks import EndedTasks
 from mesos_actor.actors.agent_parts.executors import Executors
 from mesos_actor.actors.agent_parts.launches import TaskOutcome
 from mesos_actor.actors.agent_parts.recovery import Recovery
 from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.tasks import Tasks
-from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun
+from mesos_actor.actors.agent_parts.workload import EndedTasks, HostedFramework, TaskRun
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.interface import Allocation
 from mesos_actor.actors.composition import recovers
@@ -238,7 +237,7 @@ def old_leaders_are_obeyed(patch: pytest.MonkeyPatch) -> None:
     def any_leader(self: Registration, ctx: Context, sender: Any, order: Any) -> Any:
         return sender if getattr(order, "term", self.term) < self.term else leader(self, ctx, sender, order)
 
-    patch.setattr(Registration, "stale", lambda self, ctx, term: False)
+    patch.setattr(Registration, "is_stale", lambda self, ctx, term: False)
     patch.setattr(Registration, "leader", any_leader)
 
 
@@ -428,7 +427,7 @@ def launches_are_forgotten_with_a_stuck_launcher(patch: pytest.MonkeyPatch) -> N
     def forget(self: ExitReporter, container_id: ContainerId, reason: str, text: str) -> None:
         self.remember(ContainerFailed(container_id, reason, text))
 
-    patch.setattr(ExitReporter, "tell_failed", forget)
+    patch.setattr(ExitReporter, "report_failure", forget)
 
 
 def agents_that_are_not_ready_are_offered(patch: pytest.MonkeyPatch) -> None:

@@ -18,25 +18,22 @@ CALLERS = {
     "launcher/output_files.py": {"open_inside"},
     "confinement/entry.py": {"open_inside"},  # the working directory
     "privacy/hiding.py": {"make_inside", "open_inside"},  # the temporary directories in a sandbox
-    "pipeline/group_volumes.py": {"open_inside"},
-    "disk/projects.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
+    "pipeline/volumes.py": {"open_inside"},
+    "disk/isolator.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
     "pipeline/fetch_target.py": {"Tree", "open_inside"},  # files and archives of URIs
     "pipeline/fetch.py": {"open_through"},  # files of the host that a private launch names
-    "images/copy.py": {"Tree"},  # copies of layers
-    "images/rootfs.py": {"Tree"},  # files and directories of an image
+    "images/rootfs.py": {"Tree"},  # files and directories of an image, and copies of layers
     "images/directory.py": {"open_inside"},  # each step of a Tree
     "images/unpack.py": {"Tree"},  # layers
-    "images/disk.py": {"open_inside"},  # images that a task's URIs brought
-    "inside.py": {"open_at", "open_inside"},
+    "images/source.py": {"open_inside"},  # images that a task's URIs brought
+    "inside.py": {"open_at", "open_inside"},  # also trees that tasks have made
     "confinement/mounts.py": {
         "make_inside",
         "open_inside",
     },  # volumes, mount points, working directories, what is masked
     "output/files.py": {"open_inside"},  # what a task wrote, and what was moved out of that
-    "removal.py": {"open_inside"},  # trees that tasks have made
-    "sandbox_listing.py": {"open_inside"},  # directories that clients list
-    "sandbox.py": {"open_inside"},  # what clients read of sandboxes
+    "sandbox.py": {"open_inside"},  # what clients read and list of sandboxes
 }
 """Everybody who resolves a path from outside, and by what."""
 
@@ -47,11 +44,9 @@ OWN_NAMES_ONLY = {
     "cgroups/files",
     "cgroups/host",
     "cgroups/isolator",
-    "cgroups/lock_holders",
     "cgroups/tree",
-    "cgroups/usage",
     "confinement/namespaces",
-    "devices/gpus",
+    "devices/isolator",
     "disk/block_device",
     "launcher/adoption",
     "launcher/cgroup_members",
@@ -69,49 +64,42 @@ OWN_NAMES_ONLY = {
 
 JOINS = {
     "launcher/output_files.redirect": "only the text of a notice",
-    "disk/isolator._add_root": "the name has passed directory_name",
-    "disk/leftovers.remove_project": "the number of a project",
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",
     "privacy/secret_files.write_for_engine": "a `directory_name`, in a directory that only the agent can write",
     "privacy/plan.secret_mounts": "a validated name of a secret, and a target within the container's root",
     "privacy/secret_files.remove": "a `directory_name` in the agent's own directory; `remove_all` follows no link",
     "exec_sessions/target.open_network": "a number in /proc",
-    "pipeline/group_volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",
+    "pipeline/volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",
     "exec_sessions/engine_supervisor._is_in_container": "a number in /proc",
     "exec_sessions/target.plan": "a cgroup that the kernel named; a sandbox that is entered with the task's rights",
     "exec_sessions/target._namespaces": "a number in /proc",
     "exec_sessions/supervisor._join": "a number in /proc",
-    "exec_sessions/attachment._open_of_relay": "numbers in /proc",
+    "exec_sessions/port._open_of_relay": "numbers in /proc",
     "confinement/terminal.start_relay": "a number in /proc",
-    "pipeline/exec_contexts._path": "one name, checked by directory_name",
-    "confinement/name_files._read": "a constant path on the host",
-    "confinement/name_files.name_volumes": "a constant name in a directory of the agent, outside the root",
+    "confinement/isolator._read": "a constant path on the host",
+    "confinement/isolator.name_volumes": "a constant name in a directory of the agent, outside the root",
     "pipeline/command.directory_of": "entered or checked as the task's user, or entered in its own root",
     "disk/fullness.next_look_s": "a division of numbers",
     "docker/spec.engine_name": "an engine's name, no path",
     "docker/spec.create_parameters": "a port and its protocol, no path",
     "docker/container_thread._image": "an image's reference, no path",
     "docker/container_thread._copy_from_start": "stdout or stderr, without following a link",
-    "network/memory_watch._namespace_paths": "a number in /proc",
-    "network/socket_memory.uncounted_bytes": "constant names in /proc",
-    "unenforced.unenforced": "constant names in /proc",
-    "removal._opened_up": "a number in /proc",
+    "inside._opened_up": "a number in /proc",
     "pipeline/fetch._real_path": "a number in /proc",
     "pipeline/fetch.read_if_regular": "a number in /proc",
-    "pipeline/fetch_target.link": "a number in /proc",
-    "pipeline/downloads._reopened": "a number in /proc",
-    "images/caches.of": "a digest of the team's name",
+    "pipeline/fetch._reopened": "a number in /proc",
+    "images/store.of": "a digest of the team's name",
     "images/registry.__init__": "a URL",
     "images/registry._manifest": "a URL",
     "images/registry._config": "a URL",
     "images/registry.open": "a URL",
-    "images/copy.copy_rootfs": "a layer's number",
+    "images/rootfs.copy_rootfs": "a layer's number",
     "images/rootfs._found": "a layer's number",
     "images/rootfs._would_change": "a layer's number",
     "images/rootfs.root_attributes": "a layer's number",
     "images/source._blob_name": "a digest that was checked",
-    "images/disk._index": "a name in an archive's own index, never on disk",
-    "images/disk.open": "a layout's file; links lead to caches, and what is read is verified by its digest",
+    "images/source._index": "a name in an archive's own index, never on disk",
+    "images/source.open": "a layout's file; links lead to caches, and what is read is verified by its digest",
     "images/store.open": "our own names",
     "images/store._layer_path": "a digest that was checked",
     "images/store._image_path": "a digest that was checked",
@@ -135,7 +123,7 @@ JOINS = {
 
 
 def _name(path: Path) -> str:
-    """`images/copy` of isolation/images/copy.py."""
+    """`images/copy` of isolation/images/rootfs.py."""
     return str(path.relative_to(ISOLATION)).removesuffix(".py")
 
 

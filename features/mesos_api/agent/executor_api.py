@@ -130,7 +130,7 @@ class ExecutorApi:
         if executor is None:
             raise CallError(400, "Executor cannot be found")
         if not may_speak_for(request.principal, executor):
-            self._executors.cut_off(ctx, request.principal, executor.container_id)
+            self._executors.kill_if_impostor(ctx, request.principal, executor.container_id)
             raise CallError(403, f"Principal '{request.principal}' is not executor '{executor.info.executor_id}'")
         return executor
 

@@ -7,7 +7,7 @@ from collections import deque
 from typing import Generic, TypeVar
 
 from ....actors.actor import SECOND_US
-from ....actors.agent_parts.executor_status import MAX_TIMESTAMP_US
+from ....actors.agent_parts.executors import MAX_TIMESTAMP_US
 from ....actors.agent_parts.workload import Executor
 from ....protocol.errors import InternalError
 from ....protocol.ids import TaskId, UpdateId, id_error

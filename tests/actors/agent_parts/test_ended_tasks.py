@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_parts import ended_tasks
-from mesos_actor.actors.agent_parts.ended_tasks import EndedTasks
+from mesos_actor.actors.agent_parts import workload as ended_tasks
+from mesos_actor.actors.agent_parts.workload import EndedTasks
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.messages.values import TaskReport
 from mesos_actor.protocol.resources.bundle import Resources

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from mesos_actor.actors.actor import Context, SetTimer
-from mesos_actor.actors.agent_parts.registration import NEW_AGENT_PATIENCE_US, REGISTER_TIMER, Registration
+from mesos_actor.actors.agent_parts.registration import NEW_AGENT_TIMEOUT_US, REGISTER_TIMER, Registration
 from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address, AgentId, Node, Term, node_of
@@ -24,13 +24,13 @@ def asking(*masters: Address, agent_id: str = "") -> tuple[Registration, Context
     settings = AgentSettings(hostname="a", masters=masters, resources=Resources())
     registration = Registration(settings, UpdateStreams(1, 1), lambda *_: REQUEST)
     registration.load(ctx, AgentIdentityRecord("r", AgentId(agent_id)))
-    registration.seek(ctx, at_once=True)
+    registration.find_leader(ctx, at_once=True)
     return registration, ctx
 
 
 def is_patient(ctx: Context) -> bool:
     timers = [one for one in ctx.effects if isinstance(one, SetTimer) and one.name == REGISTER_TIMER]
-    return timers[-1].delay_us > NEW_AGENT_PATIENCE_US
+    return timers[-1].delay_us > NEW_AGENT_TIMEOUT_US
 
 
 def test_the_only_master_gets_one_quick_retry_and_then_time_until_its_link_breaks() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli.file_transfer import copy_out
-from mesos_actor.isolation import sandbox_listing
+from mesos_actor.isolation import sandbox as sandbox_listing
 from mesos_actor.isolation.sandbox import ReadError, read_piece
 from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.protocol.messages.containers import FileData, ReadFile

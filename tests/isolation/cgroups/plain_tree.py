@@ -16,7 +16,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 
 def plain_tree(top: Path, monkeypatch: pytest.MonkeyPatch) -> CgroupTree:
-    monkeypatch.setattr("mesos_actor.isolation.cgroups.tree._hand_down", lambda *_: None)
+    monkeypatch.setattr("mesos_actor.isolation.cgroups.tree._enable_controllers", lambda *_: None)
     monkeypatch.setattr(Cgroup, "destroy", lambda cgroup, _timeout_s: shutil.rmtree(cgroup.directory))
     return CgroupTree(str(top), ())
 

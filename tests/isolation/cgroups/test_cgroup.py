@@ -19,10 +19,9 @@ from mesos_actor.isolation.cgroups.events import (
     ForkRefused,
     OomKilled,
 )
-from mesos_actor.isolation.cgroups.files import CgroupNode
+from mesos_actor.isolation.cgroups.files import CgroupNode, CgroupTotals
 from mesos_actor.isolation.cgroups.limits import Write
 from mesos_actor.isolation.cgroups.tree import CgroupTree
-from mesos_actor.isolation.cgroups.usage import CgroupTotals
 from mesos_actor.protocol.errors import InvalidInput
 
 CPU_STAT = "usage_usec 5000\nuser_usec 3000\nsystem_usec 2000\nnr_periods 7\nnr_throttled 3\nthrottled_usec 900\n"

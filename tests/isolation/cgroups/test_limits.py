@@ -49,7 +49,7 @@ def asked(draw: st.DrawFn) -> Limits:
         DeviceLimit(
             major=a, minor=b, read_bytes=draw(rate), write_bytes=draw(rate), reads=draw(rate), writes=draw(rate)
         )
-        for a, b in draw(st.lists(ids, max_size=3, unique=True))
+        for a, b in draw(st.lists(ids, max_size=1))
     ]
     sizes = draw(st.lists(st.sampled_from([64 << 10, 2 << 20, 1 << 30]), max_size=3, unique=True))
     return Limits(
@@ -60,7 +60,7 @@ def asked(draw: st.DrawFn) -> Limits:
         mem_limit_bytes=draw(st.none() | st.just(UNLIMITED) | st.integers(max(mem, 1), MAX_BYTES)),
         pids_limit=draw(st.none() | st.just(UNLIMITED) | st.integers(1, 4_194_304)),
         io_weight=draw(st.none() | st.integers(1, 10_000)),
-        devices=tuple(devices),
+        device=next(iter(devices), None),
         huge_pages=tuple(HugePages(page_bytes=s, limit_bytes=s * draw(st.integers(0, 100))) for s in sizes),
     )
 
@@ -105,7 +105,7 @@ def test_requests_and_limits_are_apart() -> None:
             mem_high_bytes=200 * MIB,
             pids_limit=100,
             io_weight=50,
-            devices=(DeviceLimit(major=8, minor=16, read_bytes=MIB, writes=100),),
+            device=DeviceLimit(major=8, minor=16, read_bytes=MIB, writes=100),
             huge_pages=(HugePages(page_bytes=2 * MIB, limit_bytes=8 * MIB),),
         )
     )
@@ -230,10 +230,8 @@ def test_defaults_are_what_nothing_asked_for_would_write() -> None:
         ({"mem_request_bytes": 64 * MIB, "mem_high_bytes": MIB}, "mem_high_bytes: 1048576 is out of range"),
         ({"pids_limit": 0}, "pids_limit: 0 is out of range"),
         ({"io_weight": 10_001}, "io_weight: 10001 is out of range"),
-        ({"devices": (DeviceLimit(major=8, minor=0),) * 2}, "devices: 8:0 is named twice"),
-        ({"devices": (DeviceLimit(major=8, minor=0, reads=0),)}, "devices.reads of 8:0: 0 is out of range"),
-        ({"devices": (DeviceLimit(major=1 << 12, minor=0),)}, "devices.major: 4096 is out of range"),
-        ({"devices": tuple(DeviceLimit(major=8, minor=n) for n in range(257))}, "devices: 257 entries are too many"),
+        ({"device": DeviceLimit(major=8, minor=0, reads=0)}, "device.reads of 8:0: 0 is out of range"),
+        ({"device": DeviceLimit(major=1 << 12, minor=0)}, "device.major: 4096 is out of range"),
         ({"huge_pages": (HugePages(page_bytes=3 * MIB, limit_bytes=0),)}, "huge_pages.page_bytes: 3145728 is no power"),
         (
             {"huge_pages": (HugePages(page_bytes=2 * MIB, limit_bytes=1),)},

@@ -20,19 +20,19 @@ from unittest.mock import Mock
 import psutil
 import pytest
 
-from mesos_actor.isolation.checks import sockets
-from mesos_actor.isolation.checks.network import (
+from mesos_actor.isolation.checks import probers as sockets
+from mesos_actor.isolation.checks.factory import checks_port
+from mesos_actor.isolation.checks.port import Outcome
+from mesos_actor.isolation.checks.probers import (
     MAX_READS,
     MAX_RESPONSE_BYTES,
     MAX_STATUS_BYTES,
     NetworkProber,
+    TaskSockets,
     _read_status,
 )
-from mesos_actor.isolation.checks.port import Outcome
-from mesos_actor.isolation.checks.probers import checks_port
-from mesos_actor.isolation.checks.sockets import TaskSockets
 from mesos_actor.isolation.exec_sessions.target import Targets
-from mesos_actor.isolation.pipeline.exec_contexts import ExecContext, ExecContexts
+from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import ContainerId, Principal
 from mesos_actor.protocol.messages.check_values import HEALTH, Check

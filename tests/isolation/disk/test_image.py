@@ -9,7 +9,7 @@ import pytest
 
 from mesos_actor.isolation.disk.image import mount_image
 from mesos_actor.isolation.disk.quota import why_no_quotas
-from mesos_actor.isolation.unenforced import unenforced
+from mesos_actor.isolation.selection import unenforced
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.resources.bundle import Resources
 

@@ -11,11 +11,11 @@ from typing import Any, TypeVar
 
 import pytest
 
-from mesos_actor.isolation.disk import scanner as disk_watch
+from mesos_actor.isolation.disk import usage as disk_watch
 from mesos_actor.isolation.disk.isolator import WALK_EVERY, DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
-from mesos_actor.isolation.disk.scanner import Round, Target
+from mesos_actor.isolation.disk.usage import Round, Target
 from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorError, Limitation
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage

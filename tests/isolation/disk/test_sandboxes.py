@@ -75,17 +75,6 @@ def test_walk_goes_on_where_it_stopped_and_lets_go_of_everything(sandbox: Path) 
     assert len(os.listdir("/proc/self/fd")) == before  # noqa: PTH208
 
 
-def test_walk_ends_as_soon_as_it_is_enough(sandbox: Path) -> None:
-    (sandbox / "more").mkdir()
-    for number in range(50):
-        (sandbox / "more" / str(number)).write_bytes(b"x" * 10_000)
-    os.sync()
-
-    found = measured(str(sandbox), enough_bytes=120_000)
-    assert found.used_bytes > 120_000
-    assert found.incomplete == "it was not looked at to its end"
-
-
 def test_sandbox_that_cannot_be_measured_is_told_as_such(sandbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     walk = DiskWalk(str(sandbox), max_entries=2)
     found = walk.step()

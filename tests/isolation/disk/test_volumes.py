@@ -8,7 +8,7 @@ from typing import Literal
 import pytest
 
 from mesos_actor.isolation.disk.volumes import VolumesPort, check_disks
-from mesos_actor.isolation.pipeline.volume_paths import directory_of, hand_over
+from mesos_actor.isolation.pipeline.volumes import directory_of, hand_over
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.messages.operations import BoundVolume, TendVolume, VolumeDirectory, VolumeTended
 from mesos_actor.protocol.resources.bundle import Resources

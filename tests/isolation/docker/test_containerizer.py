@@ -18,8 +18,8 @@ from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker import container_thread as docker_watch
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
-from mesos_actor.isolation.pipeline.downloads import Downloads
-from mesos_actor.isolation.pipeline.fetch_target import FetchError
+from mesos_actor.isolation.pipeline.fetch import Downloads
+from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (
     STDIN,

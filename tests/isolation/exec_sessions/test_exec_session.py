@@ -8,6 +8,7 @@ import os
 import pwd
 import signal
 import subprocess
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement.namespaces import KINDS
 from mesos_actor.isolation.exec_sessions import target
-from mesos_actor.isolation.exec_sessions.session import SessionProcess
+from mesos_actor.isolation.exec_sessions.session import SessionProcess, Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -26,6 +27,39 @@ from mesos_actor.protocol.messages.values import Command, RLimit
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.transport import descriptors
 from tests.cluster.real_cluster import LIMIT_S, is_alive, until
+
+# A session whose task keeps its streams locked.
+
+
+class Locked(Streams):
+    """Has output once `unlocked` is set."""
+
+    unlocked: threading.Event
+
+    def _next_output(self) -> tuple[bytes, bool]:
+        return b"output" if self.unlocked.wait(1) else b"too late", False
+
+    def _watch_output(self, is_wanted: bool) -> None:
+        pass
+
+    def _signal(self, number: int) -> None:
+        self.end(number)
+
+
+def test_a_locked_stream_delays_only_its_tenant() -> None:
+    async def play() -> None:
+        results: asyncio.Queue[ExecResult] = asyncio.Queue()
+        sessions = {name: Locked(name, name, results.put_nowait) for name in ("lab", "ads")}
+        for name, session in sessions.items():
+            session.unlocked = threading.Event()
+            session.on_request(ReadExec(OperationId(name), name, 0))
+        for name in ("ads", "lab"):
+            sessions[name].unlocked.set()
+            result = await results.get()
+            assert (result.session, result.data) == (name, b"output")
+
+    asyncio.run(asyncio.wait_for(play(), 10))
+
 
 ID = OperationId("o")
 

@@ -15,10 +15,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.isolation.images.copy import copy_rootfs
 from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.pull import provide
-from mesos_actor.isolation.images.store import ImageStore
+from mesos_actor.isolation.images.rootfs import copy_rootfs
+from mesos_actor.isolation.images.store import ImageStore, provide
 from mesos_actor.protocol.messages.values import ContainerSpec
 from tests.isolation.images.image_files import archive, write_layout
 from tests.isolation.images.test_model import ACROSS, EXAMPLES, Node, members_of

@@ -14,9 +14,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from mesos_actor.isolation.images.blob import UnpackLimits
 from mesos_actor.isolation.images.manifest import OCI_INDEX, OCI_MANIFEST, REF_NAME
 from mesos_actor.isolation.images.tar import TarReader
-from mesos_actor.isolation.images.unpack import LayerUnpacker, Unpacked, UnpackLimits
+from mesos_actor.isolation.images.unpack import LayerUnpacker, Unpacked
 
 WHAT = "image 'test'"
 GZIP = b"\x1f\x8b"

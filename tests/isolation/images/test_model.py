@@ -13,9 +13,8 @@ import pytest
 from hypothesis import given, reject, settings
 from hypothesis import strategies as st
 
-from mesos_actor.isolation.images.copy import copy_rootfs
 from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer
+from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer, copy_rootfs
 from tests.isolation.images.image_files import archive, link, member, tree_of, unpack
 
 Node = tuple[Any, ...]

@@ -15,9 +15,8 @@ import pytest
 
 from mesos_actor.isolation.images.errors import Cancelled, ImageError
 from mesos_actor.isolation.images.manifest import decoded
-from mesos_actor.isolation.images.pull import provide
 from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, credentials_of
-from mesos_actor.isolation.images.store import ImageStore, StoredImage
+from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
 from mesos_actor.isolation.pipeline.fetch import Reader
 from mesos_actor.protocol.messages.values import ContainerSpec
 from mesos_actor.protocol.validation.image_reference import ImageReference, parse_image_reference
@@ -427,7 +426,7 @@ def test_a_document_with_very_many_values_is_refused_undecoded(monkeypatch: pyte
 def test_a_teams_pull_reads_only_so_many_bytes_of_headers(
     pull: Pull, registry: Registry, monkeypatch: pytest.MonkeyPatch, size_bytes: int
 ) -> None:
-    monkeypatch.setattr("mesos_actor.isolation.images.destinations.MAX_HEAD_BYTES", 1_000)
+    monkeypatch.setattr("mesos_actor.isolation.images.registry.MAX_HEAD_BYTES", 1_000)
     registry.fault = lambda handler, _path: handler.tell(status=404, Padding="x" * size_bytes) or True
 
     with pytest.raises(ImageError, match="answers 404" if size_bytes < 1_000 else "more than 1000 bytes of headers"):

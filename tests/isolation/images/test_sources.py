@@ -14,10 +14,9 @@ from pathlib import Path
 import pytest
 import zstandard
 
-from mesos_actor.isolation.images.disk import ArchiveFiles, DirectoryFiles
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.manifest import FULL_NAME, REF_NAME, Platform
-from mesos_actor.isolation.images.source import LayoutSource, disk_source
+from mesos_actor.isolation.images.source import ArchiveFiles, DirectoryFiles, LayoutSource, disk_source
 from mesos_actor.isolation.pipeline.fetch import Reader
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 from tests.isolation.images.image_files import (
@@ -215,7 +214,7 @@ def test_tarball_with_a_long_name(tmp_path: Path, entry: tuple[tarfile.TarInfo, 
 
 
 def test_tarball_with_too_many_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesos_actor.isolation.images.disk.MAX_ARCHIVE_FILES", 3)
+    monkeypatch.setattr("mesos_actor.isolation.images.source.MAX_ARCHIVE_FILES", 3)
     (tmp_path / "x.tar").write_bytes(archive(*(member(str(number), b"") for number in range(4))))
 
     with pytest.raises(ImageError, match="more than 3 files, the bound for one image"):

@@ -16,14 +16,20 @@ import pytest
 import zstandard
 
 from mesos_actor.isolation.confinement.plan import MAX_OPTION_BYTES
-from mesos_actor.isolation.images.blob import Blob
-from mesos_actor.isolation.images.copy import copy_rootfs
+from mesos_actor.isolation.images.blob import Blob, UnpackLimits
 from mesos_actor.isolation.images.errors import Cancelled, ImageError
-from mesos_actor.isolation.images.garbage import ImageFacts, LayerFacts, to_remove
 from mesos_actor.isolation.images.manifest import ImageConfig
+from mesos_actor.isolation.images.rootfs import copy_rootfs
 from mesos_actor.isolation.images.source import LayerBlob, Resolved, disk_source
-from mesos_actor.isolation.images.store import ImageStore, StoredImage
-from mesos_actor.isolation.images.unpack import UnpackLimits
+from mesos_actor.isolation.images.store import (
+    ImageCaches,
+    ImageFacts,
+    ImageStore,
+    LayerFacts,
+    StoredImage,
+    fair_level,
+    to_remove,
+)
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 from tests.isolation.images.image_files import archive, docker_archive, member, sha, tree_of, write_layout
 
@@ -356,3 +362,48 @@ def test_what_goes_first() -> None:
     assert to_remove(images, layers, 1_000) == ([], ["orphan"], 100)
     assert to_remove(images, layers, 15) == (["B"], ["orphan", "b"], 105)
     assert to_remove(images, layers, 0) == (["B", "A"], ["orphan", "b", "a", "base"], 120)
+
+
+# Teams' image stores share nothing but their limit.
+
+
+def opened(root: Path) -> ImageCaches:
+    caches = ImageCaches(root, ImageStore)
+    caches.open()
+    return caches
+
+
+def test_a_team_cannot_name_the_layer_of_another(tmp_path: Path) -> None:
+    caches = opened(tmp_path)
+    caches.of("ads").add(MemorySource(BASE), "private")
+
+    for other in ("lab", ""):
+        assert caches.of(other).find("private") is None
+        with pytest.raises(ImageError):
+            caches.of(other).add(MemorySource(BASE, blobs={BASE: OTHER}), "named")
+
+
+def test_the_team_that_has_most_loses_its_images_also_after_a_restart(tmp_path: Path) -> None:
+    opened(tmp_path).of("ads").add(MemorySource(archive(member("a", bytes(200_000)))), "oldest")
+    caches = opened(tmp_path)
+    for number in range(4):
+        caches.of("lab").add(MemorySource(archive(member(f"b{number}", bytes(200_000)))), f"new{number}")
+        caches.collect(caches.of("lab"), 700_000)
+
+    assert caches.of("ads").find("oldest") is not None
+    assert sum(caches.of("lab").find(f"new{number}") is not None for number in range(4)) == 2
+
+
+@pytest.mark.parametrize(("sizes", "level"), [([], 10), ([4, 6], 10), ([1, 20], 9), ([1, 7, 20], 4), ([11], 10)])
+def test_only_the_largest_stores_shrink(sizes: list[int], level: int) -> None:
+    assert fair_level(sizes, 10) == level
+
+
+def test_the_records_of_an_images_layers_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.images.unpack.MAX_RECORD_BYTES", 10_000)
+    first, second = (archive(member("/".join([name * 90] * 13) + "/file")) for name in "ab")
+    store = opened(tmp_path).of("")
+
+    assert store.add(MemorySource(first), "one")
+    with pytest.raises(ImageError, match="directories without an entry have more than 10000 bytes"):
+        store.add(MemorySource(first, second), "two")

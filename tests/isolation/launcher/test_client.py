@@ -81,7 +81,7 @@ def test_a_forget_waits_for_the_next_request_or_its_timer(client: LauncherClient
 
 def test_many_are_forgotten_in_pieces(client: LauncherClient, monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[bytes] = []
-    monkeypatch.setattr(client, "_say", lambda packed, may_wait: told.append(packed))
+    monkeypatch.setattr(client, "_send", lambda packed, may_wait: told.append(packed))
     ids = [f"c{number}" for number in range(LISTING_CHUNK + 1)]
 
     client.forget(ids)

@@ -16,8 +16,7 @@ import pytest
 
 from mesos_actor.isolation.launcher import exit_log, supervision
 from mesos_actor.isolation.launcher.container import replay
-from mesos_actor.isolation.launcher.exit_log import ExitLog
-from mesos_actor.isolation.launcher.log_sync import COMPACT_RETRY_S, SYNC_AFTER_S
+from mesos_actor.isolation.launcher.exit_log import COMPACT_RETRY_S, SYNC_AFTER_S, ExitLog
 from mesos_actor.isolation.launcher.supervision import Watcher
 
 NAME = "exits.log"

@@ -389,18 +389,6 @@ def test_it_imports_nothing_big() -> None:
     assert result.stdout.strip() == "[]"
 
 
-def test_a_launcher_of_the_release_before_finds_what_it_loads_late() -> None:
-    """It outlives an upgrade in place, and knows the former names."""
-    program = (
-        "import importlib\n"
-        "for _ in range(2): assert callable(importlib.import_module('mesos_actor.isolation.confinement').enter)\n"
-        "from mesos_actor.isolation import vfork\n"
-        "assert callable(vfork.start) and issubclass(vfork.CgroupRefused, OSError)"
-    )
-
-    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
-
-
 def test_a_child_that_does_not_reach_its_program_delays_no_other_launch(host: Host, tmp_path: Path) -> None:
     host.start()
     link = host.link()

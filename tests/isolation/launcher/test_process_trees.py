@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from mesos_actor.isolation.launcher import process_tree as tree
+from mesos_actor.isolation.launcher.container import ENDED_WITH_LAUNCHER
 from mesos_actor.isolation.launcher.exit_log import HEAD_BYTES, ExitLog
-from mesos_actor.isolation.launcher.input_pipe import ENDED_WITH_LAUNCHER
 from mesos_actor.isolation.launcher.wire import LOG_NAME
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (

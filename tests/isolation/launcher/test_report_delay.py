@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesos_actor.isolation.launcher.container import Container
-from mesos_actor.isolation.launcher.report_delay import BATCH_DELAY_S, QUEUE_DELAY_S, START_DELAY_S, ReportDelay
+from mesos_actor.isolation.launcher.launcher import BATCH_DELAY_S, QUEUE_DELAY_S, START_DELAY_S, ReportDelay
 
 NOW_S = 100.0
 A_STARTED, A_EXITED, B_STARTED = {"k": "started", "id": "a"}, {"k": "exited", "id": "a"}, {"k": "started", "id": "b"}

@@ -17,8 +17,8 @@ from mesos_actor.isolation.confinement import namespaces
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
-from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolation
-from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolation, IsolatorError
+from mesos_actor.isolation.pipeline.preparation import Preparation
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
 from tests.isolation.network.pretended_network import PretendedNetwork
@@ -79,7 +79,7 @@ class Elsewhere(BaseIsolator):
     makes_networks = makes_containers = True
 
     def __init__(self) -> None:
-        namespaces.separate(["net"], {}, {})
+        namespaces.enter(["net"], {}, {})
         namespaces.loopback_up()
         self._path = f"/proc/{threading.get_native_id()}/ns/net"
         self.server = socket.create_server((GATEWAY, 80))
@@ -116,5 +116,5 @@ def test_downloads_and_pulls_connect_from_the_outlet(elsewhere: Elsewhere, tmp_p
     isolation.start(Log())
     preparation = Preparation(tmp_path, isolation, None, DEFAULT_SOURCES)
     launch = replace(of_team(A, "ads"), command=command)
-    with pytest.raises(NotPrepared, match="418"):
+    with pytest.raises(IsolatorError, match="418"):
         preparation.slowly(launch, preparation.make_sandbox(launch), threading.Event())

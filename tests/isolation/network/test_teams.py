@@ -15,8 +15,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.isolation.network.plan import Endpoint, Plan
 from mesos_actor.isolation.network.rules import port_owners, rules
-from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
-from mesos_actor.isolation.pipeline.periodic import PeriodicIsolator
+from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation, PeriodicIsolator
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
 from mesos_actor.protocol.resources import ranges

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.isolation.pipeline.archive import unpack
-from mesos_actor.isolation.pipeline.fetch_target import FetchError, Target
+from mesos_actor.isolation.pipeline.fetch_target import Target
+from mesos_actor.isolation.pipeline.helper_process import FetchError
 
 MIB = 1 << 20
 

@@ -61,7 +61,7 @@ def exited(name: str) -> ContainerExited:
 def test_end_is_told_until_it_waits_no_more(desk: Desk) -> None:
     desk.waiting = [exited("a"), exited("b")]
     for one in desk.waiting:
-        desk.ends.tell_end(one)
+        desk.ends.report_exit(one)
     assert desk.told() == desk.waiting
 
     desk.go_off()
@@ -105,7 +105,7 @@ def test_nothing_is_told_again_when_it_is_closed(desk: Desk) -> None:
 
 def test_failed_launch_has_the_same_answer_until_it_is_forgotten(desk: Desk) -> None:
     name = ContainerId("a")
-    desk.ends.tell_failed(name, "spawn", "no such file")
+    desk.ends.report_failure(name, "spawn", "no such file")
     assert desk.told() == [desk.ends.failed(name)] == [ContainerFailed(name, "spawn", "no such file")]
 
     desk.ends.forget(name)
@@ -116,7 +116,7 @@ def test_failed_launch_has_the_same_answer_until_it_is_forgotten(desk: Desk) -> 
 def test_oldest_failure_goes_when_there_are_too_many(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ends_module, "MAX_FAILED", 2)
     for name in "abc":
-        desk.ends.tell_failed(ContainerId(name), "spawn", "")
+        desk.ends.report_failure(ContainerId(name), "spawn", "")
 
     assert [desk.ends.failed(ContainerId(name)) is not None for name in "abc"] == [False, True, True]
 
@@ -135,5 +135,5 @@ def test_who_may_not_give_orders_is_not_answered_either(
 
     assert desk.ends.handler_of(stranger, Principal(principal), message, HANDLERS) is None
     assert [name for name, _ in desk.inbox.logged] == [event]
-    desk.ends.tell(exited("a"))  # which the inbox takes for the agent only
+    desk.ends.send(exited("a"))  # which the inbox takes for the agent only
     assert desk.told() == [exited("a")]

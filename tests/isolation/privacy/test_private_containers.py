@@ -19,11 +19,12 @@ import pytest
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.pipeline.exec_contexts import ExecContexts
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.isolation.privacy import cleanup, own_view
-from mesos_actor.isolation.privacy.cleanup import PrivacyCleanup
+from mesos_actor.isolation.pipeline.records import ExecContexts
+from mesos_actor.isolation.privacy import plan as own_view
+from mesos_actor.isolation.privacy import secret_files as cleanup
+from mesos_actor.isolation.privacy.secret_files import PrivacyCleanup
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.access.visibility import Viewer
-from mesos_actor.actors.agent_parts.shutdown_delays import ShutdownDelays
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.endpoint_list import EndpointList
 from mesos_actor.actors.master_parts.inspection import endpoints
 from mesos_actor.features.jobs.batch.scheduler import Batch
@@ -102,7 +102,7 @@ def test_the_shortest_grace_requested_during_the_delay_survives_a_restart(graces
 
 
 def test_the_invariant_finds_an_agent_that_signals_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ShutdownDelays, "postpone", lambda *_: False)
+    monkeypatch.setattr(TaskKills, "_postpone", lambda *_: False)
     sim = serving()
     with pytest.raises(InvariantViolation, match="signalled-after-the-delay"):
         kill_first(sim)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import recovery
-from mesos_actor.actors.agent_parts.ended_tasks import acknowledged_streams
+from mesos_actor.actors.agent_parts.workload import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts import operators, term_metrics

@@ -314,7 +314,7 @@ def test_an_agent_that_is_marked_gone_deletes_nothing_and_names_its_volumes() ->
     sim.run(5)
 
     assert (sim.agents[0].up, len(sim.agents[0].volumes)) == (False, 1)
-    assert "1 persistent volumes" in actor._left_behind()
+    assert "1 persistent volumes" in actor._abandoned_text()
 
 
 # -- operators

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.group_volumes import make_group_volumes
+from mesos_actor.isolation.pipeline.volumes import make_group_volumes
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, GroupVolume

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from pathlib import Path
 
-from mesos_actor.isolation.confinement.name_files import HOSTS, LOCALHOST, name_volumes
+from mesos_actor.isolation.confinement.isolator import HOSTS, LOCALHOST, name_volumes
 from mesos_actor.isolation.confinement.plan import Confinement, Volume
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from mesos_actor.isolation.cgroups.oom_log import KernelLog, Victim
+from mesos_actor.isolation.cgroups.events import KernelLog, Victim
 
 PLACE = "/own/mesos-actor-0a1b2c3d/a.000000000001"
 SUMMARY = (

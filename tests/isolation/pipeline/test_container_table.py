@@ -6,7 +6,7 @@ import asyncio
 import threading
 from typing import Any
 
-from mesos_actor.isolation.pipeline.cleanup import Cleaner
+from mesos_actor.isolation.pipeline.container_table import Cleaner
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolation
 from mesos_actor.protocol.ids import ContainerId
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_parts.executor_status import MAX_TIMESTAMP_US, bounded
+from mesos_actor.actors.agent_parts.executors import MAX_TIMESTAMP_US, bounded
 from mesos_actor.features.history import usage
 from mesos_actor.protocol.ids import Principal, Role, TaskId
 from mesos_actor.protocol.messages.history import TaskHistory

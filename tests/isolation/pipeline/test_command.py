@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.isolation.pipeline.command import CommandError, limits_of, may_raise
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
-from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation
-from mesos_actor.isolation.pipeline.preparation import NotPrepared, Preparation, Sandbox
-from mesos_actor.isolation.pipeline.rlimits import limits_of, may_raise
+from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
+from mesos_actor.isolation.pipeline.preparation import Preparation, Sandbox
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit
@@ -77,7 +76,7 @@ def test_launcher_is_told_where_they_belong() -> None:
     assert (plain["limits"], "confine" in plain) == ({"core": (0, 0)}, False)
     assert (confined["confine"], "limits" in confined) == ({"root": "/r", "rlimits": {"core": (0, 0)}}, False)
     assert not {"limits", "confine"} & fields(Contribution()).keys()
-    with pytest.raises(NotPrepared, match="rlimits: there is no resource limit 'x'"):
+    with pytest.raises(IsolatorError, match="rlimits: there is no resource limit 'x'"):
         fields(Contribution(), RLimit("x", 0, 0))
 
 

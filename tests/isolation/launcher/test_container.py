@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from mesos_actor.isolation.launcher.input_pipe import InputPipe
+from mesos_actor.isolation.launcher.container import InputPipe
 
 
 @pytest.fixture

@@ -1,0 +1,24 @@
+"""Chooses the prober for a check on a real host."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ...protocol.messages.check_values import COMMAND
+from ...protocol.messages.checks import StartCheck
+from .port import ChecksPort, Prober
+
+
+def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
+    """Return the port `checks` of the agent in `work_dir`. `has_cgroups`: every container has a cgroup."""
+    running: list[str] = []
+
+    def make_prober(order: StartCheck) -> Prober:
+        # Imported here, so that an agent without checks does not load TLS.
+        from ..exec_sessions.target import Targets
+        from .probers import CommandProber, NetworkProber
+
+        targets = Targets(work_dir, has_cgroups)
+        return CommandProber(order, targets, running) if order.check.kind == COMMAND else NetworkProber(order, targets)
+
+    return ChecksPort(make_prober)

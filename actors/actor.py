@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
 from ..protocol.ids import Address, Node, Principal
 from ..protocol.messages.base import Message, Record
+from ..protocol.ownership import LOCAL
 from ..protocol.senders import Sender
 
 SECOND_US = 1_000_000
@@ -90,6 +92,7 @@ class Spawn(msgspec.Struct, frozen=True, gc=False):
 Effect = Send | SendAtOnce | SetTimer | CancelTimer | Persist | Stop | Log | WatchLink | Spawn
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Context:
     """An actor's only access to its environment: names, clock, random numbers, recovered records and effects.
 
@@ -99,41 +102,19 @@ class Context:
     handler, and is attached to every message sent. `recovered` holds the records of earlier incarnations, by key.
     """
 
-    __slots__ = (
-        "cause",
-        "effects",
-        "name",
-        "node",
-        "now_us",
-        "origin_of",
-        "principal",
-        "recovered",
-        "rng",
-        "sometimes",
-    )
-
-    def __init__(
-        self,
-        name: str,
-        node: Node,
-        now_us: int,
-        rng: random.Random,
-        recovered: Mapping[str, Record] | None = None,
-        sometimes: Callable[[str], bool] | None = None,
-    ) -> None:
-        self.name = name
-        self.node = node
-        self.now_us = now_us
-        self.rng = rng
-        self.recovered: Mapping[str, Record] = recovered or {}
-        self.principal = Principal("local")
-        self.cause = ""
-        self.effects: list[Effect] = []
-        #: Whether to take the named rare branch: always False in production, chosen by the plan in a simulation. The
-        #: branch must be valid behaviour, such as a rare race, a duplicate or a delay.
-        self.sometimes: Callable[[str], bool] = sometimes or _never
-        #: The IP address from which a node is connected, for records that people read; empty if unknown.
-        self.origin_of: Callable[[Node], str] = _nowhere
+    name: str
+    node: Node
+    now_us: int
+    rng: random.Random
+    recovered: Mapping[str, Record] = field(default_factory=dict)
+    sometimes: Callable[[str], bool] = lambda _site: False
+    """Whether to take the named rare branch: always False in production, chosen by the plan in a simulation. The
+    branch must be valid behaviour, such as a rare race, a duplicate or a delay."""
+    origin_of: Callable[[Node], str] = lambda _node: ""
+    """The IP address from which a node is connected, for records that people read; empty if unknown."""
+    principal: Principal = LOCAL
+    cause: str = ""
+    effects: list[Effect] = field(default_factory=list)
 
     def send(self, to: Address, message: Message) -> None:
         self.effects.append(Send(to, message))
@@ -173,14 +154,6 @@ class Context:
     def sent(self) -> list[tuple[Address, Message]]:
         """The messages requested so far, in order; most unit tests check these."""
         return [(e.to, e.message) for e in self.effects if isinstance(e, Send | SendAtOnce)]
-
-
-def _nowhere(_node: Node) -> str:
-    return ""
-
-
-def _never(_site: str) -> bool:
-    return False
 
 
 class ActorLike(Protocol):

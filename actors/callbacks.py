@@ -16,7 +16,9 @@ from typing import Any, NamedTuple, Protocol, Self
 from ..protocol.errors import LocalError
 from ..protocol.ids import Address, Node
 from ..protocol.messages.base import Message
-from .actor import SECOND_US, Actor, Context
+from ..protocol.messages.scheduler import Posted
+from ..protocol.senders import Sender
+from .actor import SECOND_US, Actor, Context, handles
 
 MAX_POSTED = 100_000
 """Limit on queued posted values. Beyond it `post` raises LocalError instead of dropping a value silently."""
@@ -184,13 +186,14 @@ class CallbackActor(Actor):
     def _fail(self, error: Exception) -> None:
         """End the run because of `error`."""
         self.failure = error
-        self.ended = True
-        self.author._over = True
+        self._mark_ended()
 
     def _end(self, ctx: Context, reason: str) -> None:
-        self.ended = True
-        self.author._over = True
+        self._mark_ended()
         ctx.stop(reason)
+
+    def _mark_ended(self) -> None:
+        self.ended = self.author._over = True
 
     def _notify_peers(self, ctx: Context) -> None:
         """Notify peers that the run ends unfinished."""
@@ -238,8 +241,11 @@ class CallbackActor(Actor):
     def on_stop(self, ctx: Context) -> None:
         if not self.ended:
             self._notify_peers(ctx)
-            self.ended = True
-            self.author._over = True
+            self.ended = self.author._over = True
+
+    @handles(Posted, sender=Sender.PORT)
+    def on_posted(self, ctx: Context, sender: Address, message: Posted) -> None:
+        """Only wakes the actor: posted values are delivered after every event."""
 
     def _drain(self, ctx: Context) -> None:
         """Deliver posted values, a limited number per turn."""

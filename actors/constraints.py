@@ -17,7 +17,7 @@ other tasks run. This module only checks that the agent has its attribute; scori
 are compared as numbers: `2.0` is `2`. The handling of absent attributes follows Mesos' offer constraints
 (include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
 
-Regular expressions have RE2's syntax (actors/constraints.py).
+Regular expressions have RE2's syntax.
 """
 
 from __future__ import annotations

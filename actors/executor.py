@@ -29,7 +29,7 @@ from ..protocol.messages.executors import (
     RegisterExecutor,
     ShutdownYourself,
 )
-from ..protocol.messages.scheduler import FromExecutor, Posted, Refused, ToExecutor
+from ..protocol.messages.scheduler import FromExecutor, Refused, ToExecutor
 from ..protocol.messages.values import Status, Task
 from ..protocol.senders import Sender
 from ..protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
@@ -278,10 +278,6 @@ class ExecutorActor(CallbackActor):
         usable_ms = grace_ms * GRACE_PERMILLE // 1000
         ctx.set_timer("shutdown", usable_ms * 1_000)
         self.call(ctx, "on_shutdown", usable_ms / 1000)
-
-    @handles(Posted, sender=Sender.PORT)
-    def on_posted(self, ctx: Context, sender: Address, message: Posted) -> None:
-        """Only wakes the actor: posted values are delivered after every event."""
 
     # -- updates ----------------------------------------------------------------------------------------------------
 

@@ -59,7 +59,7 @@ def build(agents: int, frameworks: int, with_quotas: bool) -> DrfAllocator:
 
     quotas = [Quota(role, part(0.5), part(0.8 if number % 5 == 0 else 2)) for number, role in enumerate(ROLES)]
     quotas += [Quota(Role(team), part(5.01), part(15)) for team in {role.partition("/")[0] for role in ROLES}]
-    allocator.policy.set_quotas({quota.role: quota for quota in quotas if with_quotas})
+    allocator.state.set_quotas({quota.role: quota for quota in quotas if with_quotas})
     allocator.shares()  # sort the tree once the cluster is set up
     return allocator
 

@@ -125,7 +125,7 @@ class ActorSystem(ABC):
     def _rng(self, name: str, incarnation: int) -> random.Random: ...
 
     @abstractmethod
-    def _sometimes(self, name: str) -> Callable[[str], bool] | None: ...
+    def _sometimes(self, name: str) -> Callable[[str], bool]: ...
 
     @abstractmethod
     def _load(self, name: str) -> Mapping[str, Record]:
@@ -249,7 +249,7 @@ class ActorSystem(ABC):
         cell.incarnation += 1
         cell.timers.clear()
         try:
-            recovered = self._load(spec.name) if spec.durable else None
+            recovered = self._load(spec.name) if spec.durable else {}
         except StorageError as error:
             self._gave_up(error)
             return

@@ -388,8 +388,8 @@ class MessageLoop(ActorSystem):
     def _rng(self, name: str, incarnation: int) -> random.Random:
         return random.Random(self._seeds.getrandbits(64))
 
-    def _sometimes(self, name: str) -> Callable[[str], bool] | None:
-        return None
+    def _sometimes(self, name: str) -> Callable[[str], bool]:
+        return lambda _site: False
 
     def _route(self, cell: Cell, cause: str, to: Address, message: Message) -> None:
         target = self._routes.get(to)

@@ -37,7 +37,7 @@ MAX_BATCH = 200
 MAX_OPERATOR_WRITES = 16
 """Writes in flight for an authorized operator. Other principals have one, so a flood is written in batches."""
 RETRY_US = 10 * SECOND_US
-"""Delay after a refused write: the disk is full, or a master runs an older release."""
+"""Delay after a refused write: for example, the disk is full."""
 MAX_HELD = 100
 """Orders that wait for a leader; the oldest is dropped."""
 

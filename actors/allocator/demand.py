@@ -64,11 +64,6 @@ class Wanted:
         self._measure()
 
     @property
-    def is_declared(self) -> bool:
-        """Whether any demand was declared."""
-        return bool(self.demands)
-
-    @property
     def is_met(self) -> bool:
         """Whether nothing more needs to be offered."""
         return all(missing <= 0 for missing in self._missing)
@@ -80,7 +75,8 @@ class Wanted:
 
     def missing(self) -> list[tuple[Demand, Vector, int]]:
         """The demands of which tasks are missing, apart from spare ones, with their shapes and those numbers."""
-        self._measure_new_kinds()
+        if len(self._kinds.zero) != self._places:
+            self._measure()
         return [
             (demand, tuple(dict(shape).get(place, 0) for place in range(self._places)), missing - demand.spare)
             for demand, shape, missing in zip(self.demands, self._shapes, self._missing, strict=True)
@@ -141,10 +137,6 @@ class Wanted:
                 left[place] -= count * amount
             counts.append(count)
         return counts
-
-    def _measure_new_kinds(self) -> None:
-        if len(self._kinds.zero) != self._places:
-            self._measure()
 
     def _measure(self) -> None:
         """Convert shapes to (vector index, thousandths). A shape with a kind that no agent has fits nowhere."""

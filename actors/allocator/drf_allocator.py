@@ -28,45 +28,17 @@ from .quota_book import QuotaBook
 from .quota_rules import idle_charges, quota_text
 from .role_tree import RoleTree
 from .run import VISITS_PER_BATCH, end_pauses
-from .state import AllocatorState, Policy
+from .state import AllocatorState
 from .vectors import Vector
 
 _GENERAL = ("inactive-framework", "suppressed")
 """The reasons that are given even for an agent that a constraint excludes."""
 
 
-def role_shares(tree: RoleTree, top_roles: tuple[str, ...] | None) -> list[tuple[Role, FrameworkId | None, int]]:
-    """See `Allocator.shares`. The shares are unweighted, so that they can be compared with the weights."""
-    found: list[tuple[Role, FrameworkId | None, int]] = []
-    for path in sorted(tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))):
-        node, role = tree.roles[path], Role(path)
-        found.append((role, None, tree.share_of(node.amounts)))
-        found += [(role, name, tree.share_of(node.clients[name].amounts)) for name in sorted(node.clients)]
-    return found
-
-
 def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:
     for node in filter(None, nodes):
         yield node.path
         yield from _subtrees(node.children.values())
-
-
-def refusals_of(state: AllocatorState, framework: FrameworkId, now_us: int) -> list[Refusal]:
-    """See `Allocator.explain`."""
-    known = state.frameworks.get(framework)
-    if known is None or not known.is_known:
-        return []
-    refusals, ranges, suitability = [], state.priority_ranges(), Suitability(state.suitability.unmet)
-    for pool in state.agents.values():
-        for role in sorted(known.roles):
-            reason, text = _why(state, known, known.clients[role], pool, now_us)
-            wanted = known.clients[role].wanted
-            if reason not in _GENERAL and (unmet := suitability.exclusion(wanted, pool.agent_id)):
-                reason, text = "constraint", unmet
-            if reason == "share" and ranges.is_outranked(known.clients[role]):
-                reason, text = "priority", "it is open to the framework; higher priorities in its role go first"
-            refusals.append(Refusal(pool.agent_id, role, reason, text))
-    return refusals
 
 
 def _why(
@@ -239,7 +211,6 @@ class DrfAllocator:
 
     def __init__(self, max_outstanding_share_permille: int = 1_000) -> None:
         self.state = AllocatorState(max_outstanding_share_permille)
-        self.policy = Policy(self.state)
 
     # -- frameworks
 
@@ -302,7 +273,7 @@ class DrfAllocator:
             wanted = Wanted(by_role.get(client.role, ()), self.state.kinds, payer)
             if client.wanted is None:
                 client.waits_since = self.state.runs
-            client.wanted = wanted if wanted.is_declared else None
+            client.wanted = wanted if wanted.demands else None
             self.state.all_dirty = True
             self.state.update_client(client)
 
@@ -455,8 +426,14 @@ class DrfAllocator:
         yield from (client.framework_id for client in state.tree.walk() if state.would_take(client, agent, bundle))
 
     def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
+        """See `Allocator`. The shares are unweighted, so that they can be compared with the weights."""
         self.state.refresh()
-        return role_shares(self.state.tree, top_roles)
+        tree, found = self.state.tree, list[tuple[Role, FrameworkId | None, int]]()
+        for path in sorted(tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))):
+            node, role = tree.roles[path], Role(path)
+            found.append((role, None, tree.share_of(node.amounts)))
+            found += [(role, name, tree.share_of(node.clients[name].amounts)) for name in sorted(node.clients)]
+        return found
 
     def filter_counts(self) -> dict[Role, int]:
         """The number of active offer filters in each role that has frameworks. Optional for an allocator."""
@@ -467,8 +444,18 @@ class DrfAllocator:
         return counts
 
     def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:
-        self.state.refresh()
-        return refusals_of(self.state, framework, now_us)
+        state, clients = self.state, self._clients_in(framework, ())
+        state.refresh()
+        refusals, ranges, suitability = [], state.priority_ranges(), Suitability(state.suitability.unmet)
+        for pool in state.agents.values():
+            for client in clients:
+                reason, text = _why(state, state.frameworks[framework], client, pool, now_us)
+                if reason not in _GENERAL and (unmet := suitability.exclusion(client.wanted, pool.agent_id)):
+                    reason, text = "constraint", unmet
+                if reason == "share" and ranges.is_outranked(client):
+                    reason, text = "priority", "it is open to the framework; higher priorities in its role go first"
+                refusals.append(Refusal(pool.agent_id, client.role, reason, text))
+        return refusals
 
     def check(self) -> None:
         """Raises AssertionError if redundant state is inconsistent. Slow; for tests and the master's self-check."""

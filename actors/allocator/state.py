@@ -144,9 +144,8 @@ class AllocatorState:
 
     def outranks(self, client: RoleMember, other: RoleMember) -> bool:
         """Whether `client` has a higher priority than `other`, in the same priority group."""
-        return self.priority_of(client) > self.priority_of(other) and self.priority_group(
-            client
-        ) == self.priority_group(other)
+        is_higher = self.priority_of(client) > self.priority_of(other)
+        return is_higher and self.priority_group(client) == self.priority_group(other)
 
     def priority_ranges(self, unplaceable: Container[RoleMember] = ()) -> PriorityRanges:
         """The priorities of each group as they are now. This visits every client, unless there are no priorities.
@@ -212,6 +211,34 @@ class AllocatorState:
             if one.blocks(resources, pool.version) if bundle is whole else one.resources.contains(resources):
                 return "filtered"
         return bundle
+
+    # -- rules that the master sets
+
+    def set_quotas(self, quotas: Mapping[Role, Quota], is_paused: bool = False) -> None:
+        """Replace all quotas. With `is_paused`, roles get nothing more of a resource for which they have a limit."""
+        self.quotas = dict(quotas)
+        self.rebuild_quota_book(is_paused)
+
+    def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
+        """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""
+        if (pool := self.agents.get(agent)) is not None:
+            total, pool.revocable = pool.total - pool.revocable + revocable, revocable
+            self.resize(pool, total, pool.attributes)
+
+    def set_preferences(self, framework: FrameworkId, principal: str, priority: int, takes_revocable: bool) -> None:
+        """Set a known framework's owner and priority, and whether it is offered revocable resources."""
+        known = self.frameworks[framework]
+        known.principal, known.priority = principal, priority
+        (self.prioritized.add if priority else self.prioritized.discard)(framework)
+        if takes_revocable != known.takes_revocable:
+            known.takes_revocable, self.all_dirty = takes_revocable, True
+            for client in known.clients.values():
+                client.scopes ^= {REVOCABLE}
+                self.filters.drop_client(client)
+        if takes_revocable:
+            self.borrowers[framework] = None
+        else:
+            self.borrowers.pop(framework, None)
 
     # -- clients
 
@@ -402,44 +429,7 @@ class PriorityRanges(NamedTuple):
         return priority < self.highest.get(self.state.priority_group(client), priority)
 
 
-class Policy:
-    """Changes the rules by which one allocator's state is shared out."""
-
-    def __init__(self, state: AllocatorState) -> None:
-        self.state = state
-
-    def set_quotas(self, quotas: Mapping[Role, Quota], is_paused: bool = False) -> None:
-        """Replace all quotas. With `is_paused`, roles get nothing more of a resource for which they have a limit."""
-        self.state.quotas = dict(quotas)
-        self.state.rebuild_quota_book(is_paused)
-
-    def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
-        """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""
-        if (pool := self.state.agents.get(agent)) is not None:
-            total, pool.revocable = pool.total - pool.revocable + revocable, revocable
-            self.state.resize(pool, total, pool.attributes)
-
-    def set_takes_revocable(self, framework: FrameworkId, takes: bool) -> None:
-        """Set whether a known framework is offered revocable resources."""
-        known = self.state.frameworks[framework]
-        if takes != known.takes_revocable:
-            known.takes_revocable, self.state.all_dirty = takes, True
-            for client in known.clients.values():
-                client.scopes ^= {REVOCABLE}
-                self.state.filters.drop_client(client)
-        if takes:
-            self.state.borrowers[framework] = None
-        else:
-            self.state.borrowers.pop(framework, None)
-
-    def set_priority(self, framework: FrameworkId, principal: str, priority: int) -> None:
-        """Set the owner and the priority of a known framework."""
-        known = self.state.frameworks[framework]
-        known.principal, known.priority = principal, priority
-        (self.state.prioritized.add if priority else self.state.prioritized.discard)(framework)
-
-
-def policy_of(allocator: object) -> Policy | None:
-    """The allocator's policy; None if it is a custom allocator without one."""
-    policy = getattr(allocator, "policy", None)
-    return policy if isinstance(policy, Policy) else None
+def state_of(allocator: object) -> AllocatorState | None:
+    """The built-in allocator's state, which quotas, priorities and lending need; None for another allocator."""
+    state = getattr(allocator, "state", None)
+    return state if isinstance(state, AllocatorState) else None

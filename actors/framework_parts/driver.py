@@ -28,9 +28,7 @@ from ...protocol.messages.scheduler import (
     AgentLost,
     ExecutorLost,
     FromExecutor,
-    Instruction,
     OperationResult,
-    Posted,
     Reconcile,
     Refused,
     Subscribed,
@@ -147,12 +145,8 @@ class FrameworkActor(CallbackActor):
         if self.link.leader and not self.offers.rescind_all(ctx):
             return
         again = sender == self.link.leader
-        self.subscription.cluster_id, self.subscription.term, self.link.leader = (
-            message.cluster_id,
-            message.term,
-            sender,
-        )
-        self.subscription.search.current = sender
+        self.subscription.cluster_id, self.subscription.term = message.cluster_id, message.term
+        self.link.leader = self.subscription.search.current = sender
         self.subscription.search.found()
         ctx.cancel_timer("subscribe")
         self.subscription.start_heartbeats(ctx)
@@ -229,7 +223,7 @@ class FrameworkActor(CallbackActor):
         elif message.about == SignalContainer.__name__:
             result = OperationResult(message.operation_id, False, message.reason, message.text)
             self.requests.finish_signal(ctx, sender, result)
-        elif not self._is_asked(sender):
+        elif sender != (self.link.leader or self.subscription.search.current):
             ctx.warn("stale_sender", sender=sender, kind="Refused", reason=message.reason)
         elif message.reason in ASK_ELSEWHERE:
             self._follow(ctx, message.leader)
@@ -283,10 +277,6 @@ class FrameworkActor(CallbackActor):
         lost = (message.agent_id, message.executor_id, message.exit_status, message.signal)
         self.call(ctx, "on_executor_lost", *lost)
 
-    @handles(Instruction, sender=Sender.LEADER)
-    def on_instruction(self, ctx: Context, sender: Address, message: Instruction) -> None:
-        self.requests.take_instruction(ctx, sender, message)
-
     @handles(QueryResult, sender=Sender.LEADER)
     def on_query_result(self, ctx: Context, sender: Address, message: QueryResult) -> None:
         self.call(ctx, "on_rows", message)
@@ -303,10 +293,6 @@ class FrameworkActor(CallbackActor):
         else:
             self.roles.confirmed(message.operation_id)
 
-    @handles(Posted, sender=Sender.PORT)
-    def on_posted(self, ctx: Context, sender: Address, message: Posted) -> None:
-        """Only wakes the actor: posted values are delivered after every event."""
-
     # -- timers -----------------------------------------------------------------------------------------------------
 
     def _on_driver_timer(self, ctx: Context, name: str) -> None:
@@ -317,10 +303,6 @@ class FrameworkActor(CallbackActor):
         if not self.link.leader:
             self.subscription.search.advance()
             self.subscription.subscribe(ctx)
-
-    @timer("reconcile")
-    def on_reconcile_timer(self, ctx: Context, _rest: str) -> None:
-        self.known.send_reconciliation(ctx)
 
     @timer("reconcile-all")
     def on_reconcile_all_timer(self, ctx: Context, _rest: str) -> None:
@@ -355,10 +337,6 @@ class FrameworkActor(CallbackActor):
                 self.known.note_status(argument)
             if not self.call(ctx, callback, argument):
                 return
-
-    def _is_asked(self, sender: Address) -> bool:
-        """Whether `sender` is the master that we are connected or connecting to."""
-        return sender == (self.link.leader or self.subscription.search.current)
 
     def _from_leader(self, ctx: Context, sender: Address, message: Message) -> Address | None:
         """Return the sender if it is the known leader. Messages from a former leader are ignored."""
@@ -431,12 +409,8 @@ class FrameworkActor(CallbackActor):
         if self.link.leader:
             ctx.send(self.link.leader, Unsubscribe(self.link.framework_id))
 
-    def _end(self, ctx: Context, reason: str) -> None:
-        super()._end(ctx, reason)
-        self.link.leader, self.author.connected = Address(""), False
-
-    def _fail(self, error: Exception) -> None:
-        super()._fail(error)
+    def _mark_ended(self) -> None:
+        super()._mark_ended()
         self.link.leader, self.author.connected = Address(""), False
 
     def _on_stop_request(self, ctx: Context, failover: bool) -> None:

@@ -192,7 +192,8 @@ class Requests:
         self.instructions.note(done.operation_id, done)
         self.link.send_to_leader(done)
 
-    def take_instruction(self, ctx: Context, master: Address, instruction: Instruction) -> None:
+    @handles(Instruction, sender=Sender.LEADER)
+    def on_instruction(self, ctx: Context, master: Address, instruction: Instruction) -> None:
         """Pass a new instruction to the framework. Answer a repeated one as before."""
         if instruction.operation_id not in self.instructions.answers:
             self.instructions.note(instruction.operation_id)

@@ -61,7 +61,10 @@ class RoleRequests:
         wanted = tuple(demands)
         encoded("request_demand", RequestDemand(self.link.framework_id, wanted))
         self.demands = wanted
-        self.link.send_to_leader(RequestDemand(self.link.framework_id, self.demands, self._operation((DEMAND,))))
+        self.link.send_to_leader(self._demand_request())
+
+    def _demand_request(self, again: bool = False) -> RequestDemand:
+        return RequestDemand(self.link.framework_id, self.demands, self._operation((DEMAND,), again))
 
     def _own_roles(self) -> tuple[Role, ...]:
         return tuple(Role(role) for role in self.link.author.roles)
@@ -98,10 +101,7 @@ class RoleRequests:
         """Resend the current state of everything that the master has not confirmed."""
         due = self.times.due(ctx.now_us)
         if DEMAND in due:
-            ctx.send(
-                self.link.leader,
-                RequestDemand(self.link.framework_id, self.demands, self._operation((DEMAND,), again=True)),
-            )
+            ctx.send(self.link.leader, self._demand_request(again=True))
         self._send_roles(ctx, [role for role in due if role != DEMAND], again=True)
 
     def _send_roles(self, ctx: Context, roles: Sequence[Role], again: bool) -> None:
@@ -117,7 +117,7 @@ class RoleRequests:
         """After connecting, send the changes made while disconnected: the accepted Subscribe may predate them."""
         self.link.ctx = ctx
         if self.demands:
-            ctx.send(self.link.leader, RequestDemand(self.link.framework_id, self.demands, self._operation((DEMAND,))))
+            ctx.send(self.link.leader, self._demand_request())
         if self._has_unsent:
             self._has_unsent = False
             self._send_roles(ctx, self._own_roles(), again=False)
@@ -141,10 +141,8 @@ class Subscription:
         self.heard_us = self._probed_us = 0
 
     def record(self) -> SubscriptionRecord:
-        ending, outcome = (
-            self.link.teardown is not None,
-            self.link.teardown.outcome if self.link.teardown is not None else "",
-        )
+        teardown = self.link.teardown
+        ending, outcome = teardown is not None, "" if teardown is None else teardown.outcome
         return SubscriptionRecord(self.link.framework_id, self.operation_id, ending, outcome, self.incarnation)
 
     def subscribe(self, ctx: Context) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import takewhile
 
 import msgspec
 
@@ -26,7 +27,6 @@ FIRST_PAUSE_US = 2_000_000
 MAX_PAUSE_US = 60_000_000
 MAX_TASKS_A_MESSAGE = 1_000
 """A larger request is split into several messages."""
-Question = tuple[tuple[TaskId, AgentId], ...]
 MAX_TASKS = 1_000_000
 """Tasks of one framework that have not ended (the master's own default limit)."""
 MAX_OVER = 10_000
@@ -96,45 +96,12 @@ class Gangs:
                 self._kill(task_id)
 
 
-# One run of explicit reconciliation: the tasks that still need a reply, and when to retry.
-#
-# The algorithm of Mesos docs/reconciliation.md: ask about all non-terminal tasks, remove those that get an update, and
-# retry with truncated exponential back-off until none remain; one run at a time. Retries are needed because a master
-# does not reply while it waits for an agent to return.
-
-
-class ReconcileRun:
-    """`remaining` maps each task that has had no update during this run to its agent (empty if unknown)."""
-
-    def __init__(self) -> None:
-        self.remaining: dict[TaskId, AgentId] = {}
-        self.pauses = Backoff(FIRST_PAUSE_US, MAX_PAUSE_US)
-        """Pauses between retries, in microseconds."""
-
-    def start(self, tasks: Mapping[TaskId, AgentId]) -> None:
-        """Start a run with these tasks, replacing any run in progress."""
-        self.remaining = dict(tasks)
-        self.pauses.reset()
-
-    def add(self, tasks: Mapping[TaskId, AgentId]) -> None:
-        """Add tasks to the run."""
-        self.remaining.update(tasks)
-        self.pauses.reset()
-
-    def remove(self, task_id: TaskId) -> None:
-        """Remove a task that received an update, whatever caused the update."""
-        self.remaining.pop(task_id, None)
-
-    def questions(self) -> list[Question]:
-        """The requests to send now, each small enough for one message."""
-        items = list(self.remaining.items())
-        return [
-            tuple(items[start : start + MAX_TASKS_A_MESSAGE]) for start in range(0, len(items), MAX_TASKS_A_MESSAGE)
-        ]
-
-
 class TrackedTasks:
-    """The driver's view of the tasks."""
+    """The driver's view of the tasks.
+
+    Reconciliation follows Mesos docs/reconciliation.md: ask about all non-terminal tasks, remove those that get an
+    update, and retry with back-off until none remain. A master does not reply while it waits for an agent to return.
+    """
 
     def __init__(self, link: Link, requests: Requests) -> None:
         self.link = link
@@ -148,7 +115,9 @@ class TrackedTasks:
         #: Task whose end is known only from reconciliation -> its container. Older updates may still arrive.
         self.over: dict[TaskId, ContainerId] = {}
         self.deliveries = Deliveries()
-        self.reconciling = ReconcileRun()
+        #: Task that is being reconciled -> its agent; empty if unknown.
+        self.reconciling: dict[TaskId, AgentId] = {}
+        self._pauses_us = Backoff(FIRST_PAUSE_US, MAX_PAUSE_US)
         self.gangs = Gangs(link, lambda task_id: self.kill(task_id, AgentId(""), -1, OperationId("")))
 
     def kill(self, task_id: TaskId, agent_id: AgentId, grace_ms: int, operation_id: OperationId) -> None:
@@ -188,38 +157,37 @@ class TrackedTasks:
         if tasks is None:
             self.link.send_to_leader(Reconcile(self.link.framework_id))
             return
-        if len(self.reconciling.remaining) + len(tasks) > MAX_TASKS:
+        if len(self.reconciling) + len(tasks) > MAX_TASKS:
             raise LocalError(f"reconcile: more than {MAX_TASKS} tasks without an answer")
-        self.reconciling.add(tasks)
-        self.send_reconciliation(self.link.ctx)
+        self._reconcile(self.link.ctx, tasks)
 
-    def send_reconciliation(self, ctx: Context) -> None:
-        """Send the requests of the current reconciliation run, and schedule the retry."""
-        if self.link.leader and self.reconciling.remaining:
-            for question in self.reconciling.questions():
-                ctx.send(self.link.leader, Reconcile(self.link.framework_id, question))
-            ctx.set_timer("reconcile", self.reconciling.pauses.next())
+    def _reconcile(self, ctx: Context, tasks: Mapping[TaskId, AgentId]) -> None:
+        self.reconciling.update(tasks)
+        self._pauses_us.reset()
+        self.send_reconciliation(ctx)
+
+    @timer("reconcile")
+    def send_reconciliation(self, ctx: Context, _rest: str = "") -> None:
+        """Ask about the tasks that have had no update since their reconciliation began, and schedule the retry."""
+        if self.link.leader and (questions := tuple(self.reconciling.items())):
+            for at in range(0, len(questions), MAX_TASKS_A_MESSAGE):
+                ctx.send(self.link.leader, Reconcile(self.link.framework_id, questions[at : at + MAX_TASKS_A_MESSAGE]))
+            ctx.set_timer("reconcile", self._pauses_us.next())
 
     def reconcile_silent(self, ctx: Context) -> None:
-        late = []
-        for task_id, launched_us in self.silent.items():
-            if launched_us + SILENCE_US > ctx.now_us:
-                break
-            late.append(task_id)
-        for task_id in late:
+        """Reconcile the tasks that have had no update for SILENCE_US since their launch."""
+        asked = {}
+        for task_id in list(takewhile(lambda one: self.silent[one] + SILENCE_US <= ctx.now_us, self.silent)):
             del self.silent[task_id]
-        asked = {
-            t: self.tasks[t].agent_id for t in late if t in self.tasks and self.tasks[t].state is TaskState.STAGING
-        }
+            if (known := self.tasks.get(task_id)) is not None and known.state is TaskState.STAGING:
+                asked[task_id] = known.agent_id
         if asked:
-            self.reconciling.add(asked)
-            self.send_reconciliation(ctx)
+            self._reconcile(ctx, asked)
 
     def reconcile_staging(self, ctx: Context) -> None:
         """Reconcile all launched tasks without an update now: an Accept may have been lost or refused."""
         silent = {t: known.agent_id for t, known in self.tasks.items() if known.state is TaskState.STAGING}
-        self.reconciling.add(silent)
-        self.send_reconciliation(ctx)
+        self._reconcile(ctx, silent)
 
     @handles(Update, sender=Sender.LEADER)
     def on_update(self, ctx: Context, sender: Address, message: Update) -> None:
@@ -250,7 +218,7 @@ class TrackedTasks:
             status.reason is Reason.RECONCILIATION
             and status.task_id not in self.tasks
             and status.task_id not in self.kills
-            and status.task_id not in self.reconciling.remaining
+            and status.task_id not in self.reconciling
             and (status.state in TERMINAL or status.state is TaskState.UNKNOWN)
         )
 
@@ -259,7 +227,7 @@ class TrackedTasks:
             self._acknowledge(ctx, status)
 
     def note_status(self, status: Status) -> None:
-        self.reconciling.remove(status.task_id)
+        self.reconciling.pop(status.task_id, None)
         self.silent.pop(status.task_id, None)
         if status.state in TERMINAL or status.state is TaskState.UNKNOWN:
             self.tasks.pop(status.task_id, None)
@@ -274,9 +242,8 @@ class TrackedTasks:
 
     def reconcile_all(self, ctx: Context) -> None:
         """Start reconciling all non-terminal tasks, and schedule the next run."""
-        pending = {task_id: agent for task_id, agent in self.reconciling.remaining.items() if task_id not in self.tasks}
-        self.reconciling.start(pending | {task_id: known.agent_id for task_id, known in self.tasks.items()})
-        self.send_reconciliation(ctx)
+        self.reconciling = {name: agent for name, agent in self.reconciling.items() if name not in self.tasks}
+        self._reconcile(ctx, {task_id: known.agent_id for task_id, known in self.tasks.items()})
         ctx.set_timer("reconcile-all", SECOND_US if ctx.sometimes("framework-reconciles-soon") else RECONCILE_EVERY_US)
 
     def check_launch(self, operations: Sequence[Launch]) -> list[Task]:

@@ -86,11 +86,11 @@ class Launches(TermPart):
 
     @handles(Accept, sender=Sender.FRAMEWORK)
     def on_accept(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> None:
-        room = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN
+        room, team_of = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN, self.cluster.access.team_of
         if (
             sum([len(one.tasks) + (OPERATION_COST if one.preceded_by else 0) for one in message.operations]) > room
             and self.sessions.catching_up != framework.framework_id
-            and not self.sessions.postponed.has_room(framework.framework_id, self.sessions.team_of(framework))
+            and not self.sessions.postponed.has_room(framework.framework_id, team_of(framework.info.principal))
         ):
             self.offers.release(ctx, framework, message.offer_ids)
             text = f"Too many accepts of more than {room} tasks are under way: send this one again later"
@@ -315,8 +315,7 @@ class Launches(TermPart):
             first_problem = first_problem or problem
             reason = Reason.TASK_GROUP_INVALID if group_problem else Reason.TASK_INVALID
             reason = Reason.TASK_UNAUTHORIZED if denied else reason
-            status = self._refusal_status(ctx, framework, agent.agent_id, task, TaskState.ERROR, reason, problem)
-            ctx.send(framework.address, Update(framework.framework_id, status))
+            self._refuse_task(ctx, framework, _Rejection(agent.agent_id, reason, problem, TaskState.ERROR), task)
         if started and rehearsed is None:
             self._send_tasks(ctx, framework, grant, tuple(started), tuple(secrets.values()))
         grant.rest = run.left() if run else rest
@@ -385,39 +384,21 @@ class Launches(TermPart):
     ) -> tuple[int, str]:
         """Report each of the tasks as not launched."""
         for task in tasks:
-            running = framework.tasks.get(task.task_id)
-            if running is not None:  # a duplicate accept: the first one launched the task
-                status = known(running, ctx.now_us)
+            if (running := framework.tasks.get(task.task_id)) is not None:  # the first of two equal accepts launched it
+                ctx.send(framework.address, Update(framework.framework_id, known(running, ctx.now_us)))
             else:
-                status = self._refusal_status(
-                    ctx, framework, rejection.agent_id, task, rejection.state, rejection.reason, rejection.text
-                )
-            ctx.send(framework.address, Update(framework.framework_id, status))
+                self._refuse_task(ctx, framework, rejection, task)
         return len(tasks), rejection.text
 
-    def _refusal_status(
-        self,
-        ctx: Context,
-        framework: FrameworkEntry,
-        agent_id: AgentId,
-        task: Task,
-        state: TaskState,
-        reason: Reason,
-        text: str,
-    ) -> Status:
-        """Build the status of a refused launch, and record the refusal for `why` queries."""
+    def _refuse_task(self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, task: Task) -> None:
+        """Send the update for a refused launch, and record the refusal for `why` queries."""
+        agent_id, reason, text, state = rejection.agent_id, rejection.reason, rejection.text, rejection.state
         self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
         self.cluster.add_refusal(framework, (ctx.now_us, agent_id, task.task_id, text))
-        return Status(
-            task_id=task.task_id,
-            state=state,
-            source=Source.MASTER,
-            reason=reason,
-            message=text,
-            agent_id=agent_id,
-            executor_id=task.executor_id,
-            timestamp_us=ctx.now_us,
+        status = Status(
+            task.task_id, state, Source.MASTER, reason, text, agent_id, task.executor_id, timestamp_us=ctx.now_us
         )
+        ctx.send(framework.address, Update(framework.framework_id, status))
 
 
 def _launch_origin(ctx: Context, framework: FrameworkEntry, offer_id: str, offered_us: int) -> LaunchOrigin:

@@ -27,7 +27,7 @@ from ..sharing.gang_launches import GangLaunches
 from ..sharing.preemption import Preemption
 from ..sharing.quotas import Quotas
 from .change_feed.changes import Watchers
-from .frameworks import FrameworkRemovals, Frameworks
+from .frameworks import Frameworks
 from .inspection.journal_writer import JournalWriter
 from .kills import Kills
 from .launches import Launches
@@ -94,10 +94,9 @@ class LeaderTerm:
         self.registration_parts = RegistrationParts(tables, self.agents, self.authorizer)
         self.operators = Operators(tables, self.registry, self.offers, self.failures)
         self.watchers = Watchers(tables, self.operators)
-        self.removals = FrameworkRemovals(
-            tables, self.registry, self.portions, self.sessions, self.offers, self.operators, self.reconciling
+        self.frameworks = Frameworks(
+            tables, self.registry, self.portions, self.offers, self.reconciling, self.sessions, self.operators
         )
-        self.frameworks = Frameworks(tables, self.registry, self.portions, self.offers, self.reconciling, self.removals)
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)

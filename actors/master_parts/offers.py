@@ -22,7 +22,7 @@ from ...protocol.validation import rules as validation
 from ..actor import Context, handles
 from ..allocator.agent_pool import NOTHING
 from ..allocator.interface import Allocation
-from ..allocator.state import policy_of
+from ..allocator.state import state_of
 from ..composition import timer
 from ..sharing.principal_limits import PrincipalLimits, take_demand_room
 from ..sharing.victims import constraints_error
@@ -66,9 +66,7 @@ class Offers(TermPart):
         super().__init__(tables)
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
-        self.policy = policy_of(tables.allocator)
-        self._backoff_us = self._filters_us = 0
-        """Deadlines of the timers `backoff` and `filters`, while they are set."""
+        self.allocator_state = state_of(tables.allocator)
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
         #: the unanswered offers that this round of checks has not reached, and the frameworks checked in this batch
@@ -133,10 +131,8 @@ class Offers(TermPart):
 
     def schedule_backoff_end(self, ctx: Context) -> None:
         """Set the timer for the end of the next back-off pause."""
-        next_us = self.backoff.next_us() if self.backoff else None
-        if next_us is not None and not (self.timers.is_armed("backoff") and self._backoff_us <= next_us):
-            self._backoff_us = next_us
-            self.timers.reset(ctx, "backoff", max(0, next_us - ctx.now_us))
+        if self.backoff and (next_us := self.backoff.next_us()) is not None:
+            self.timers.advance(ctx, "backoff", max(0, next_us - ctx.now_us))
 
     def set_revocable(self, ctx: Context, agent: AgentEntry, estimate: Resources) -> None:
         """Set what a registered agent can lend, and rescind its offers of revocable resources if they exceed that."""
@@ -145,12 +141,12 @@ class Offers(TermPart):
             return
         agent.revocable = estimate
         self.cluster.changes.note(("agent", agent.agent_id))
-        if self.policy is not None:
+        if self.allocator_state is not None:
             standing = self.outstanding.on_agent(agent.agent_id)
             lent = {one.offer.offer_id: part for one in standing if (part := one.offer.resources.revocable())}
             if not estimate.contains(total((*lent.values(), self.cluster.in_use(agent).revocable()))):
                 self.rescind(ctx, lent, "quota")
-            self.policy.set_revocable(agent.agent_id, estimate)
+            self.allocator_state.set_revocable(agent.agent_id, estimate)
             self.schedule_allocation(ctx)
 
     @timer("backoff")
@@ -177,7 +173,7 @@ class Offers(TermPart):
 
     def schedule_preemption(self, ctx: Context) -> None:
         """Schedule a pass of preemption if demand is waiting."""
-        if self.policy is not None and self.policy.state.waiting:
+        if self.allocator_state is not None and self.allocator_state.waiting:
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:
@@ -219,13 +215,14 @@ class Offers(TermPart):
             if ctx.sometimes("offers-rescinded-at-once"):
                 self.rescind(ctx, [offer.offer_id for offers in new.values() for offer in offers], "timed-out")
                 self.schedule_allocation(ctx)
-        self._schedule_filter_expiry(ctx)
+        if (expiry_us := self.allocator.next_expiry_us()) is not None:  # no message announces the end of a filter
+            self.timers.advance(ctx, "filters", max(MIN_FILTER_WAIT_US, expiry_us - ctx.now_us))
 
     def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
-        if self.policy is None:
+        if self.allocator_state is None:
             return 0
-        state = self.policy.state
+        state = self.allocator_state
         wanted = state.frameworks[framework_id].clients[role].wanted
         agents = islice(self.outstanding.agents(), MAX_CHECKED_AGENTS) if wanted and wanted.check_work else ()
         return sum(1 for agent_id in agents if state.suitability.exclusion(wanted, agent_id))
@@ -239,8 +236,7 @@ class Offers(TermPart):
                 continue
             if framework := self.cluster.frameworks.get(one.framework_id):
                 framework.declined(one.agent_id, "withheld by the master, because its tasks fail on this host")
-            self.allocator.recover(one.framework_id, one.agent_id, one.role, one.resources, ctx.now_us + WITHHELD_US)
-            self.schedule_allocation(ctx)
+            self._defer(ctx, one)
         return kept
 
     def _limit_backed_off(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
@@ -262,14 +258,6 @@ class Offers(TermPart):
         """Give an allocation back instead of offering it."""
         self.allocator.recover(one.framework_id, one.agent_id, one.role, one.resources, ctx.now_us + WITHHELD_US)
         self.schedule_allocation(ctx)
-
-    def _schedule_filter_expiry(self, ctx: Context) -> None:
-        """Set the timer for the next filter expiry, which no message announces."""
-        next_us = self.allocator.next_expiry_us()
-        if next_us is None or (self.timers.is_armed("filters") and self._filters_us <= next_us):
-            return
-        self._filters_us = next_us
-        self.timers.reset(ctx, "filters", max(MIN_FILTER_WAIT_US, next_us - ctx.now_us))
 
     @timer("filters")
     def filter_expired(self, ctx: Context, _rest: str) -> None:
@@ -409,7 +397,8 @@ class Offers(TermPart):
 
     @handles(Revive, sender=Sender.FRAMEWORK)
     def on_revive(self, ctx: Context, framework: FrameworkEntry, message: Revive) -> None:
-        if self._has_bad_roles(ctx, framework.address, message, framework):
+        if problem := validation.roles_error(message.roles, framework.info):
+            self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
         revived = frozenset(message.roles or framework.info.roles)
         framework.suppressed = tuple(role for role in framework.suppressed if role not in revived)
@@ -423,21 +412,14 @@ class Offers(TermPart):
 
     @handles(Suppress, sender=Sender.FRAMEWORK)
     def on_suppress(self, ctx: Context, framework: FrameworkEntry, message: Suppress) -> None:
-        if self._has_bad_roles(ctx, framework.address, message, framework):
+        if problem := validation.roles_error(message.roles, framework.info):
+            self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
         framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *(message.roles or framework.info.roles))))
         self.cluster.changes.note(("framework", framework.framework_id))
         self.allocator.suppress(framework.framework_id, message.roles)
         self.schedule_allocation(ctx)
         self._confirm(ctx, framework.address, message)
-
-    def _has_bad_roles(
-        self, ctx: Context, sender: Address, message: Revive | Suppress, framework: FrameworkEntry
-    ) -> bool:
-        problem = validation.roles_error(message.roles, framework.info)
-        if problem:
-            self.replies.refuse(ctx, sender, message, "invalid", problem)
-        return problem is not None
 
     @handles(RequestDemand, sender=Sender.FRAMEWORK)
     def on_request_demand(self, ctx: Context, framework: FrameworkEntry, message: RequestDemand) -> None:

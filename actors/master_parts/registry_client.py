@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Sequence
+from itertools import takewhile
 
 import msgspec
 
@@ -166,11 +167,7 @@ class Pending:
 
     def overdue(self, now_us: int) -> list[Operation]:
         """Return the operations past their deadline, oldest first. Each gets a new deadline and keeps its id."""
-        late = []
-        for operation in self._by_id.values():
-            if operation.deadline_us > now_us:
-                break
-            late.append(operation)
+        late = list(takewhile(lambda operation: operation.deadline_us <= now_us, self._by_id.values()))
         for operation in late:
             operation.deadline_us = now_us + self.deadline_us
             self._by_id[operation.operation_id] = self._by_id.pop(operation.operation_id)

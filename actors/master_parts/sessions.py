@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 
@@ -14,24 +15,17 @@ from ...protocol.decoded_size import decoded_bytes
 from ...protocol.ids import Address, FrameworkId, actor_of
 from ...protocol.messages.agents import Ping
 from ...protocol.messages.base import Message
-from ...protocol.messages.operations import AcknowledgeOperation, ReconcileOperations
+from ...protocol.messages.operations import ReconcileOperations
 from ...protocol.messages.scheduler import (
     Accept,
-    AcceptGang,
-    Acknowledge,
     AgentLost,
     Decline,
     ExecutorLost,
     Heartbeat,
-    InstructionDone,
     Kill,
     Reconcile,
     RequestDemand,
-    Revive,
     StopExecutor,
-    Suppress,
-    ToExecutor,
-    Unsubscribe,
     Update,
 )
 from ...protocol.messages.values import Launch, Status
@@ -49,25 +43,6 @@ MAX_WAITING = 10_000
 MAX_PRINCIPAL_BYTES = 64 << 20
 """Limit on the estimated memory of the waiting messages of all frameworks of a team: about 45,000 small command tasks.
 One message may exceed it."""
-FrameworkMessage = (
-    Accept
-    | AcceptGang
-    | Acknowledge
-    | AcknowledgeOperation
-    | Decline
-    | Heartbeat
-    | InstructionDone
-    | Kill
-    | Reconcile
-    | ReconcileOperations
-    | RequestDemand
-    | Revive
-    | StopExecutor
-    | Suppress
-    | ToExecutor
-    | Unsubscribe
-)
-"""Messages that only a subscribed framework may send."""
 AFTER_LAUNCHES = (Kill, Reconcile, ReconcileOperations, RequestDemand, StopExecutor)
 """Messages that refer to tasks, and so must not overtake their launch."""
 PORTION_PAUSE_US = 5_000
@@ -195,14 +170,16 @@ class Sessions(TermPart):
         self.dispatch: Callable[[Context, Address, Message], None]
         """Handles a postponed message; set once all parts of the term exist."""
 
-    def subscribed(self, ctx: Context, sender: Address, message: FrameworkMessage) -> FrameworkEntry | None:
-        """Return the framework that `sender` acts for, if it subscribed from there; otherwise send a refusal. (An
+    def subscribed(self, ctx: Context, sender: Address, message: Any) -> FrameworkEntry | None:
+        """Return the message's framework, if that subscribed from `sender`; otherwise send a refusal. (An
         address alone is weak proof: another process may reuse it after the first has exited.)"""
         framework = self.cluster.frameworks.get(message.framework_id)
         here = framework is not None and framework.connected and framework.address == sender
         if framework is not None and here and may_act_for(framework.info.principal, ctx.principal):
-            if self.postponed and isinstance(message, AFTER_LAUNCHES) and message.framework_id in self.postponed:
-                return self._postpone_behind_launches(ctx, framework, message)
+            waits = self.postponed and isinstance(message, AFTER_LAUNCHES) and message.framework_id in self.postponed
+            if waits and self.catching_up != framework.framework_id:
+                self._postpone(ctx, framework, message)
+                return None
             return framework
         if self.portions.is_removed(message.framework_id):
             self.replies.refuse(ctx, sender, message, "removed", "Framework has been removed", fatal=True)
@@ -240,27 +217,14 @@ class Sessions(TermPart):
         if framework is not None and framework.connected:
             ctx.send(framework.address, Update(task.framework_id, status))
 
-    def team_of(self, framework: FrameworkEntry) -> str:
-        """The team whose limit the framework's postponed messages use."""
-        return self.cluster.access.team_of(framework.info.principal)
-
-    def postpone_rest(self, ctx: Context, framework: FrameworkEntry, rest: FrameworkMessage) -> None:
+    def postpone_rest(self, ctx: Context, framework: FrameworkEntry, rest: Message) -> None:
         """Postpone the rest of a large message to a later turn, so that other messages are handled in between."""
         self._postpone(ctx, framework, rest)
         self.timers.arm(ctx, "postponed", PORTION_PAUSE_US)
 
-    def _postpone_behind_launches(
-        self, ctx: Context, framework: FrameworkEntry, message: FrameworkMessage
-    ) -> FrameworkEntry | None:
-        """Postpone a message about tasks while launches are pending. Returns the framework if it need not wait."""
-        if self.catching_up == framework.framework_id:
-            return framework
-        self._postpone(ctx, framework, message)
-        return None
-
-    def _postpone(self, ctx: Context, framework: FrameworkEntry, message: FrameworkMessage) -> None:
-        first = self.catching_up == framework.framework_id
-        if not self.postponed.put(framework.framework_id, self.team_of(framework), message, first):
+    def _postpone(self, ctx: Context, framework: FrameworkEntry, message: Message) -> None:
+        first, team = self.catching_up == framework.framework_id, self.cluster.access.team_of(framework.info.principal)
+        if not self.postponed.put(framework.framework_id, team, message, first):
             text = "Too many messages of this framework or its principal wait for launches: send this one again later"
             self.replies.refuse(ctx, framework.address, message, "full", text)
 

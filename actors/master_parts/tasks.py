@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import UpdateId
 from ...protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
 from ...protocol.messages.scheduler import Acknowledge, ExecutorLost, FromExecutor, StopExecutor, ToExecutor, Update
 from ...protocol.messages.values import Status
@@ -15,7 +14,6 @@ from ..task_history import brief, complete, covers_update, note
 from .inspection.event_journal import UNFINISHED
 from .offers import Offers
 from .sessions import Sessions
-from .tables.cluster_state import ClusterState
 from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
 from .tables.term_tables import TermPart, TermTables
 
@@ -28,103 +26,11 @@ SHORT_TEXT = 100
 _REPORTED = {state.value: state for state in sorted(validation.REPORTED_STATES)}
 
 
-class TaskUpdates:
-    """Keeps each task's state, history and unacknowledged updates current."""
-
-    def __init__(self, cluster: ClusterState) -> None:
-        self._cluster = cluster
-
-    def observe(
-        self, framework: FrameworkEntry, task: TaskEntry, status: Status, latest: TaskState, now_us: int
-    ) -> tuple[bool, bool]:
-        """Record an update from the task's agent; `latest` is the newest state there. The first terminal state wins.
-
-        Returns (whether resources were freed, whether all earlier updates have arrived).
-        """
-        is_next = self._keep_waiting(framework, task, status, now_us)
-        if task.executor_id and latest is not TaskState.DROPPED:
-            self._mark_executor_seen(task)
-        if status.container_id:
-            task.container_id = status.container_id
-        if status.healthy is not None:
-            task.healthy = status.healthy
-        self._cluster.changes.note(task)
-        if latest is task.state or latest not in TRANSITIONS[task.state]:
-            return False, is_next
-        task.state = latest
-        if latest not in TERMINAL or not task.held:
-            return False, is_next
-        self._cluster.release(task.agent_id, task, task.framework_id)
-        if task.executor_id and latest is TaskState.DROPPED:
-            self._remove_unused_executor(task)
-        return True, is_next
-
-    def _keep_waiting(self, framework: FrameworkEntry, task: TaskEntry, status: Status, now_us: int) -> bool:
-        """Cache an update until it is acknowledged. False if its predecessor was lost or its owner has no room for it:
-        the agent sends it again."""
-        waiting, update_id, after = task.waiting, status.update_id, status.after_update_id
-        if task.acknowledged and covers_update(task.acknowledged, update_id):
-            return False
-        is_next = not after or after == task.acknowledged
-        for known in waiting:
-            if known.update_id == update_id:
-                return True
-            is_next = is_next or known.update_id == after
-        usage, is_cached = framework.usage, update_id and is_next and len(waiting) < MAX_WAITING
-        if usage is not None and is_cached:
-            size_bytes = update_bytes(status)
-            if (waiting or size_bytes > SMALL_UPDATE_BYTES) and self._is_full(usage.update_bytes):
-                return False
-            usage.update_bytes += size_bytes
-        if task.reported and covers_update(task.reported, update_id):
-            complete(task.history, now_us, status.state, status.reason, status.message)
-        else:
-            note(task.history, now_us, status.state, status.reason, status.message)
-        if usage is not None and (len(status.message) > SHORT_TEXT or not status.message.isascii()):
-            if self._is_full(usage.task_bytes):
-                task.history[:] = brief(task.history)
-            usage.measure(task)
-        if is_cached:
-            waiting.append(status)
-        return is_next
-
-    def _is_full(self, size_bytes: int) -> bool:
-        return 0 < self._cluster.settings.max_task_bytes_per_principal <= size_bytes
-
-    def _mark_executor_seen(self, task: TaskEntry) -> None:
-        executor = self._cluster.agents[task.agent_id].executors.get(task.framework_id, {}).get(task.executor_id)
-        if executor is not None:
-            executor.seen = True
-
-    def _remove_unused_executor(self, task: TaskEntry) -> None:
-        """A task was dropped before it ran: remove the executor that would have been started only for that task."""
-        agent = self._cluster.agents[task.agent_id]
-        executor = agent.executors.get(task.framework_id, {}).get(task.executor_id)
-        if executor is not None and not executor.seen:
-            mine = [t for t in agent.tasks if t.executor_id == task.executor_id and t.framework_id == task.framework_id]
-            if all(t.state is TaskState.DROPPED for t in mine):
-                self._cluster.forget_executor(agent, task.framework_id, task.executor_id)
-
-    def acknowledge(self, framework: FrameworkEntry, task: TaskEntry, update_id: UpdateId) -> None:
-        """Mark this update and all earlier ones as acknowledged. After its terminal update, the task is forgotten."""
-        waiting = task.waiting
-        for at, status in enumerate(waiting):
-            if status.update_id == update_id:
-                if framework.usage is not None:
-                    framework.usage.update_bytes -= sum(map(update_bytes, waiting[: at + 1]))
-                del waiting[: at + 1]
-                task.acknowledged = update_id
-                if status.state in TERMINAL:
-                    self._cluster.forget_task(task)
-                return
-
-
 class Tasks(TermPart):
     """Relays updates, acknowledgements, and messages between custom executors and their frameworks."""
 
     def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers, quarantine: Quarantine) -> None:
         super().__init__(tables)
-        self.updates = TaskUpdates(tables.cluster)
         self.sessions = sessions
         self.offers = offers
         self.quarantine = quarantine
@@ -169,7 +75,7 @@ class Tasks(TermPart):
     ) -> bool:
         """Apply an update to the tables. Returns whether all earlier updates have arrived."""
         latest, newest = _REPORTED.get(told.latest_state, status.state), task.history[-1]
-        freed, is_next = self.updates.observe(framework, task, status, latest, ctx.now_us)
+        freed, is_next = self._observe(framework, task, status, latest, ctx.now_us)
         if status.state in UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
             self.journal.task_ended(ctx, agent, task)
             self.quarantine.failed(ctx, framework, task)
@@ -181,6 +87,77 @@ class Tasks(TermPart):
             self.offers.schedule_allocation(ctx)
         return is_next
 
+    def _observe(
+        self, framework: FrameworkEntry, task: TaskEntry, status: Status, latest: TaskState, now_us: int
+    ) -> tuple[bool, bool]:
+        """Record an update from the task's agent; `latest` is the newest state there. The first terminal state wins.
+
+        Returns (whether resources were freed, whether all earlier updates have arrived).
+        """
+        is_next = self._keep_waiting(framework, task, status, now_us)
+        if task.executor_id and latest is not TaskState.DROPPED:
+            self._mark_executor_seen(task)
+        if status.container_id:
+            task.container_id = status.container_id
+        if status.healthy is not None:
+            task.healthy = status.healthy
+        self.cluster.changes.note(task)
+        if latest is task.state or latest not in TRANSITIONS[task.state]:
+            return False, is_next
+        task.state = latest
+        if latest not in TERMINAL or not task.held:
+            return False, is_next
+        self.cluster.release(task.agent_id, task, task.framework_id)
+        if task.executor_id and latest is TaskState.DROPPED:
+            self._remove_unused_executor(task)
+        return True, is_next
+
+    def _keep_waiting(self, framework: FrameworkEntry, task: TaskEntry, status: Status, now_us: int) -> bool:
+        """Cache an update until it is acknowledged. False if its predecessor was lost or its owner has no room for it:
+        the agent sends it again."""
+        waiting, update_id, after = task.waiting, status.update_id, status.after_update_id
+        if task.acknowledged and covers_update(task.acknowledged, update_id):
+            return False
+        is_next = not after or after == task.acknowledged
+        for known in waiting:
+            if known.update_id == update_id:
+                return True
+            is_next = is_next or known.update_id == after
+        usage, is_cached = framework.usage, update_id and is_next and len(waiting) < MAX_WAITING
+        if usage is not None and is_cached:
+            size_bytes = update_bytes(status)
+            if (waiting or size_bytes > SMALL_UPDATE_BYTES) and self._is_full(usage.update_bytes):
+                return False
+            usage.update_bytes += size_bytes
+        if task.reported and covers_update(task.reported, update_id):
+            complete(task.history, now_us, status.state, status.reason, status.message)
+        else:
+            note(task.history, now_us, status.state, status.reason, status.message)
+        if usage is not None and (len(status.message) > SHORT_TEXT or not status.message.isascii()):
+            if self._is_full(usage.task_bytes):
+                task.history[:] = brief(task.history)
+            usage.measure(task)
+        if is_cached:
+            waiting.append(status)
+        return is_next
+
+    def _is_full(self, size_bytes: int) -> bool:
+        return 0 < self.settings.max_task_bytes_per_principal <= size_bytes
+
+    def _mark_executor_seen(self, task: TaskEntry) -> None:
+        executor = self.cluster.agents[task.agent_id].executors.get(task.framework_id, {}).get(task.executor_id)
+        if executor is not None:
+            executor.seen = True
+
+    def _remove_unused_executor(self, task: TaskEntry) -> None:
+        """A task was dropped before it ran: remove the executor that would have been started only for that task."""
+        agent = self.cluster.agents[task.agent_id]
+        executor = agent.executors.get(task.framework_id, {}).get(task.executor_id)
+        if executor is not None and not executor.seen:
+            mine = [t for t in agent.tasks if t.executor_id == task.executor_id and t.framework_id == task.framework_id]
+            if all(t.state is TaskState.DROPPED for t in mine):
+                self.cluster.forget_executor(agent, task.framework_id, task.executor_id)
+
     def _acknowledge_stale(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
         """Acknowledge an update of an old task whose id was reused elsewhere, so that the agent can forget it."""
         status = message.status
@@ -191,14 +168,24 @@ class Tasks(TermPart):
 
     @handles(Acknowledge, sender=Sender.FRAMEWORK)
     def on_acknowledge(self, ctx: Context, framework: FrameworkEntry, message: Acknowledge) -> None:
+        """Acknowledge this update and all earlier ones. After its terminal update, the task is forgotten."""
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None or not agent.connected:
             return  # the agent repeats the update when it is back
         self.valid[Acknowledge] += 1
         ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, message.task_id, message.update_id))
         task = framework.tasks.get(message.task_id)
-        if task is not None and task.agent_id == message.agent_id:
-            self.updates.acknowledge(framework, task, message.update_id)
+        if task is None or task.agent_id != message.agent_id:
+            return
+        for at, status in enumerate(task.waiting, 1):
+            if status.update_id == message.update_id:
+                if framework.usage is not None:
+                    framework.usage.update_bytes -= sum(map(update_bytes, task.waiting[:at]))
+                del task.waiting[:at]
+                task.acknowledged = message.update_id
+                if status.state in TERMINAL:
+                    self.cluster.forget_task(task)
+                return
 
     @handles(ToExecutor, sender=Sender.FRAMEWORK)
     def on_to_executor(self, ctx: Context, _framework: FrameworkEntry, message: ToExecutor) -> None:

@@ -7,9 +7,9 @@ Source: Mesos src/slave/slave.cpp `applyOperation`, `syncCheckpointedResources`.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterator
 
+import msgspec
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
@@ -61,21 +61,21 @@ Key = tuple[str, str]
 # does not stop every allocation, so cleaners are refused too once the volume has grown under one. Nothing is deleted.
 
 
-class Gauge:
+class Gauge(msgspec.Struct, eq=False):
     """What the agent knows of one volume's use."""
 
-    def __init__(self, directory: VolumeDirectory) -> None:
-        self.directory = directory
-        self.size_bytes = self.used_bytes = 0
-        #: Why `used_bytes` is only a lower bound, if that counts as overfull.
-        self.incomplete = ""
-        #: It may have been written to since the last scan began.
-        self.is_stale = False
-        #: When the pending scan was requested.
-        self.asked_us: int | None = None
-        self.is_resting = False
-        #: The use when the first cleaner started; None if none has since the volume was last within its size.
-        self.ceiling_bytes: int | None = None
+    directory: VolumeDirectory
+    size_bytes: int = 0
+    used_bytes: int = 0
+    #: Why `used_bytes` is only a lower bound, if that counts as overfull.
+    incomplete: str = ""
+    #: It may have been written to since the last scan began.
+    is_stale: bool = False
+    #: When the pending scan was requested.
+    asked_us: int | None = None
+    is_resting: bool = False
+    #: The use when the first cleaner started; None if none has since the volume was last within its size.
+    ceiling_bytes: int | None = None
 
     @property
     def is_overfull(self) -> bool:
@@ -84,11 +84,6 @@ class Gauge:
     @property
     def admits_cleaner(self) -> bool:
         return self.ceiling_bytes is None or (self.used_bytes <= self.ceiling_bytes and not self.incomplete)
-
-    @property
-    def account(self) -> tuple[str, str]:
-        """The top-level role and the disk."""
-        return self.directory.role.partition("/")[0], self.directory.root
 
 
 class VolumeSizes:
@@ -178,9 +173,9 @@ class VolumeSizes:
             gauge.incomplete = answer.incomplete if self._workload.access.enforced else ""
         if not gauge.is_overfull:
             gauge.ceiling_bytes = None
-        writers, excess = list(self._writers()), self._excess()
+        writers = list(self._writers())
         for container_id, command, written in writers:
-            if text := _problem(written, command, excess):
+            if text := _problem(written, command):
                 ctx.send(CONTAINERIZER, KillContainer(container_id, 0, "disk", text))
         if all(written is not gauge for _, _, written in writers):
             self._tell(ctx)
@@ -190,21 +185,13 @@ class VolumeSizes:
     def admit(self, owner: Task | ExecutorInfo) -> str | None:
         """Why a container may not write to its volumes. If it may, it counts as started."""
         written = list(self._written_by(owner))
-        excess = self._excess() if written else Counter[tuple[str, str]]()
         for command, gauge in written:
-            if text := _problem(gauge, command, excess):
+            if text := _problem(gauge, command):
                 return text
         for _, gauge in written:
             if gauge.is_overfull and gauge.ceiling_bytes is None:
                 gauge.ceiling_bytes = gauge.used_bytes
         return None
-
-    def _excess(self) -> Counter[tuple[str, str]]:
-        """For each team and disk, its volumes' use minus their sizes. Or a team could overfill one after another."""
-        excess: Counter[tuple[str, str]] = Counter()
-        for gauge in self._gauges.values() if self._workload.access.enforced else ():
-            excess[gauge.account] += gauge.used_bytes - gauge.size_bytes
-        return excess
 
     def _writers(self) -> Iterator[tuple[ContainerId, Command, Gauge]]:
         for container_id, entry in self._workload.containers.items():
@@ -226,13 +213,10 @@ def _owner(entry: TaskRun | Executor) -> Task | ExecutorInfo:
     return entry.info if isinstance(entry, Executor) else entry.task
 
 
-def _problem(gauge: Gauge, command: Command, excess: Counter[tuple[str, str]]) -> str:
+def _problem(gauge: Gauge, command: Command) -> str:
     """Why `command` may not write to the volume; empty if it may."""
     if not gauge.is_overfull:
-        if (over := excess[gauge.account]) <= 0:
-            return ""
-        text = f"The volumes of '{gauge.account[0]}' on this disk hold {-(-over // MIB)} MB more than their sizes"
-        return f"{text}; grow, clean or destroy the overfull ones"
+        return ""
     if gauge.admits_cleaner and any(one.kind == "fsize" and one.hard == 0 for one in command.rlimits):
         return ""
     text = f"holds {-(-gauge.used_bytes // MIB)} MB, and its size is {gauge.size_bytes // MIB} MB"

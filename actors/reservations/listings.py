@@ -99,14 +99,9 @@ def _row(agent: AgentEntry, entry: Resource, free: Resources) -> Row:
 
 
 def _volume_row(agent: AgentEntry, entry: Resource, prefix: str) -> Row:
-    row, users = (
-        _row(agent, entry, Resources()),
-        [{"framework_id": one, "task_id": name} for one, name in users_of(agent, entry)],
-    )
+    row = _row(agent, entry, Resources())
     del row["free"], row["unused"], row["reserved"], row["name"]
+    users = [{"framework_id": one, "task_id": name} for one, name in users_of(agent, entry)]
     state = "disconnected" if not agent.connected else "in-use" if users else "unused"
-    return (
-        row
-        | {"state": state, "shared": entry.is_shared, "used_by": users[:MAX_USERS]}
-        | ({"prefix": prefix} if prefix else {})
-    )
+    row |= {"state": state, "shared": entry.is_shared, "used_by": users[:MAX_USERS]}
+    return row | ({"prefix": prefix} if prefix else {})

@@ -229,11 +229,9 @@ class ResourceOperations(TermPart):
             return "RECOVERING", "Agent is recovered but has not re-registered"
         if (record := self.cluster.inactive_agents.get(agent_id)) is None:
             return "UNKNOWN", "Operation is unknown" + ("" if agent_id else " and no 'agent_id' was provided")
-        return (
-            ("GONE_BY_OPERATOR", "Agent marked gone")
-            if record.state == "gone"
-            else ("UNREACHABLE", "Agent is unreachable")
-        )
+        if record.state == "gone":
+            return "GONE_BY_OPERATOR", "Agent marked gone"
+        return "UNREACHABLE", "Agent is unreachable"
 
     # -- operators
 

@@ -50,7 +50,7 @@ MAX_DOUBLINGS = 6
 
 
 class Preemption(TermPart):
-    """Plans, carries out and ends claims. It does nothing with an allocator that has no policy."""
+    """Plans, carries out and ends claims. It does nothing without the built-in allocator."""
 
     def __init__(self, tables: TermTables, offers: Offers, kills: Kills) -> None:
         super().__init__(tables)
@@ -71,8 +71,8 @@ class Preemption(TermPart):
         self._work = 0
         #: what roles have in offers; counted when a pass first needs it
         self._in_offers: dict[Meter, int] | None = None
-        if offers.policy is not None:
-            self.state: AllocatorState = offers.policy.state
+        if offers.allocator_state is not None:
+            self.state: AllocatorState = offers.allocator_state
             self.sites = Sites(tables, self.state)
             self.state.suitability.unmet = self.sites.unmet
             self.state.are_roles_teams = lambda: self.cluster.access.enforced
@@ -161,15 +161,11 @@ class Preemption(TermPart):
                 continue
             if client not in starving and client.waits_since >= self.state.runs:
                 continue  # nothing has become free since its last offer
-            if sites := self._plan(
-                ctx, client, Planner(self.state, client, False, self._offered), self._needs(client, 1)
-            ):
+            planner = Planner(self.state, client, False, self._offered)
+            if sites := self._plan(ctx, client, planner, self._needs(client, 1)):
                 doublings = min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
-                self._claim(
-                    ctx,
-                    Effort.begin(client, owner, ctx.now_us, self.settings.hold_timeout_ms * 1_000 << doublings),
-                    sites,
-                )
+                timeout_us = self.settings.hold_timeout_ms * 1_000 << doublings
+                self._claim(ctx, Effort.begin(client, owner, ctx.now_us, timeout_us), sites)
                 ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
                 busy.add(owner)
 

@@ -13,7 +13,7 @@ from ...protocol.messages.registry import Committed, QuotaRecord, SetQuotas, rea
 from ...protocol.senders import Sender
 from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage, overcommitment, update_error, updated
 from ..actor import Context, handles
-from ..allocator.state import policy_of
+from ..allocator.state import state_of
 from ..composition import after_commit, recovers, timer
 from ..master_parts.offers import Offers
 from ..master_parts.registry_client import Operation, RegistryClient, request_of
@@ -30,7 +30,7 @@ class Quotas(TermPart):
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers) -> None:
         super().__init__(tables)
-        self.policy = policy_of(tables.allocator)
+        self.allocator_state = state_of(tables.allocator)
         self.registry = registry
         self.offers = offers
         #: while not 0, agents have yet to report what roles consume, and this is when the master stops waiting
@@ -43,7 +43,7 @@ class Quotas(TermPart):
     def begin(self, ctx: Context) -> None:
         """Start the term, after all records were recovered."""
         if self.cluster.quotas:
-            if self.policy is None:
+            if self.allocator_state is None:
                 ctx.warn("quotas_ignored", text="The registry has quotas, but this master's allocator has none")
             if self.cluster.not_reregistered:
                 self._recovering_until_us = ctx.now_us + self.settings.quota_recovery_timeout_ms * 1_000
@@ -59,14 +59,14 @@ class Quotas(TermPart):
             self._apply(ctx)
 
     def _apply(self, ctx: Context) -> None:
-        if self.policy is not None:
-            self.policy.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
+        if self.allocator_state is not None:
+            self.allocator_state.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
             self.offers.schedule_allocation(ctx)
 
     @handles(UpdateQuotas, sender=Sender.OPERATOR)
     def on_update_quotas(self, ctx: Context, sender: Address, message: UpdateQuotas) -> None:
         problem = update_error(self.cluster.quotas, message.quotas)
-        if self.policy is None:
+        if self.allocator_state is None:
             problem = "This master's allocator has no quotas; use the built-in allocator"
         if problem is None and not message.force:
             problem = self._fit_error(message.quotas)

@@ -18,6 +18,8 @@ from collections.abc import Callable, Container, Hashable, Iterable, Iterator, S
 from operator import add, gt, itemgetter, sub
 from typing import NamedTuple
 
+import msgspec
+
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
 from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
@@ -61,25 +63,20 @@ def _holder_of(holding: Holding) -> Holder:
     return holding.client, isinstance(holding.subject, str)
 
 
-class Site:
+class Site(msgspec.Struct, eq=False):
     """One agent in a plan. `holdings` are the possible victims, in the order in which they are chosen."""
 
-    __slots__ = ("claimed", "free", "holdings", "is_unwanted", "pool", "reserved", "tasks", "victims")
-
-    def __init__(
-        self, pool: AgentPool, free: Vector, unreserved: Vector, holdings: list[Holding], is_unwanted: bool
-    ) -> None:
-        self.pool = pool
-        self.free = free
-        self.reserved: Vector = tuple(map(sub, free, unreserved))
-        """The part of `free` that is reserved, and so needs no room in the quotas."""
-        self.holdings = holdings
-        self.is_unwanted = is_unwanted
-        """Whether the framework is likely to decline the agent. Such agents are chosen last."""
-        self.victims: list[Holding] = []
-        self.tasks = 0
-        self.claimed: Vector = (0,) * len(free)
-        """The number and the resources of the waiting tasks that the plan puts here."""
+    pool: AgentPool
+    free: Vector
+    reserved: Vector
+    """The part of `free` that is reserved, and so needs no room in the quotas."""
+    holdings: list[Holding]
+    is_unwanted: bool
+    """Whether the framework is likely to decline the agent. Such agents are chosen last."""
+    claimed: Vector
+    tasks: int = 0
+    """The resources and the number of the waiting tasks that the plan puts here."""
+    victims: list[Holding] = []
 
 
 class Need(NamedTuple):
@@ -397,14 +394,16 @@ class Sites:
         holdings = self._tasks(client, agent, evicts)
         for framework_id, executors in agent.executors.items():  # last: each takes all its tasks with it
             for one in (one for one in executors.values() if one.held and one.info.resources):
-                holdings.append(self._holding(client, self._holder(framework_id, one.role), one, one.info.resources))
+                holder = self._holder(framework_id, one.role)
+                holdings.append(Holding(holder, one, *self._vectors(client, one.info.resources)))
         for found in self._outstanding.on_agent(agent.agent_id):
             holder = self._holder(found.framework_id, found.offer.role)
-            holdings.insert(0, self._holding(client, holder, found.offer.offer_id, found.offer.resources))
+            holdings.insert(0, Holding(holder, found.offer.offer_id, *self._vectors(client, found.offer.resources)))
         holdings = [one for one in holdings if one.client in holders]
         free, vector = pool.offerable(client)
         is_unwanted = agent.agent_id in self._cluster.frameworks[client.framework_id].declines
-        return Site(pool, vector, kinds.vector(free.unreserved()), holdings, is_unwanted)
+        reserved = tuple(map(sub, vector, kinds.vector(free.unreserved())))
+        return Site(pool, vector, reserved, holdings, is_unwanted, kinds.zero)
 
     def _tasks(self, client: RoleMember, agent: AgentEntry, evicts: bool) -> list[Holding]:
         """The tasks in the order in which they are chosen: those that are ending, and then the youngest. Priorities
@@ -441,11 +440,6 @@ class Sites:
 
     def _holder(self, framework_id: FrameworkId, role: Role) -> RoleMember:
         return self._state.frameworks[framework_id].clients[role]
-
-    def _holding(
-        self, client: RoleMember, holder: RoleMember, subject: TaskEntry | ExecutorEntry | OfferId, resources: Resources
-    ) -> Holding:
-        return Holding(holder, subject, *self._vectors(client, resources))
 
     def _vectors(self, client: RoleMember, resources: Resources) -> tuple[Vector, Vector]:
         """The part of `resources` that the client could use, and the unreserved part."""

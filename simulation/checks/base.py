@@ -154,7 +154,9 @@ class NothingPromisedTwice(ClusterInvariant):
     def _doomed(self, master: Master, agent: AgentEntry, before: int) -> Resources:
         """What the master still counts for launches that followed a lost operation, which the agent never starts."""
         early = [task for task in agent.tasks if task.number < before and task.state is TaskState.STAGING]
-        freed = [one for key, bundles in master.cluster.unflushed() if key[1] == agent.agent_id for one in bundles]
+        freed = [
+            one for key, bundles in master.cluster.unflushed.items() if key[1] == agent.agent_id for one in bundles
+        ]
         return total([*(task.resources for task in early), *freed])
 
     def _judge_machine(self, machine: SimAgent) -> None:

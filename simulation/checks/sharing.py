@@ -11,7 +11,7 @@ from ...actors.agent_parts.workload import TaskRun
 from ...actors.allocator.agent_pool import Claim
 from ...actors.allocator.nodes import RoleMember
 from ...actors.allocator.run import STARVATION_RUNS
-from ...actors.allocator.state import AllocatorState, policy_of
+from ...actors.allocator.state import AllocatorState, state_of
 from ...actors.master import Master
 from ...actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
 from ...actors.master_parts.tables.offer_table import Outstanding
@@ -186,9 +186,9 @@ class GangsPreemptForAll(ClusterInvariant):
 
     def look(self, event: Event) -> None:
         leader = self.sim.leading_host()
-        if leader is None or leader.name != event.host or (policy := policy_of(leader.actor.allocator)) is None:
+        if leader is None or leader.name != event.host or (state := state_of(leader.actor.allocator)) is None:
             return
-        claims = [one for one in policy.state.claims.values() if not one.is_weak]
+        claims = [one for one in state.claims.values() if not one.is_weak]
         for client in dict.fromkeys(one.client for one in claims if one not in self._judged):
             if client.wanted is None or not client.wanted.is_gang:
                 continue
@@ -236,9 +236,9 @@ class DemandIsServed(OffersInvariant):
         self._passed: dict[RoleMember, tuple[int, int]] = {}
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
-        if (policy := policy_of(master.allocator)) is None:
+        if (state := state_of(master.allocator)) is None:
             return
-        state, served = policy.state, {(one.framework_id, one.offer.role) for one in new}
+        served = {(one.framework_id, one.offer.role) for one in new}
         known, self._passed, ranges = self._passed, {}, state.priority_ranges()
         for client in state.waiting:
             if (client.framework_id, client.role) not in served:

@@ -300,7 +300,7 @@ class Process(ActorSystem):
     def _rng(self, name: str, incarnation: int) -> random.Random:
         return random.Random(f"{self._kernel.seed}/{self.host.name}/{name}/{self.host.incarnation}/{incarnation}")
 
-    def _sometimes(self, name: str) -> Callable[[str], bool] | None:
+    def _sometimes(self, name: str) -> Callable[[str], bool]:
         return self._kernel.plan.sometimes
 
     def _arm(self, cell: Cell, name: str, delay_us: int) -> None:

@@ -7,7 +7,7 @@ replies at once.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role
 from ....protocol.messages.operations import ResourceState
 from ....protocol.messages.scheduler import Refused
-from ....protocol.messages.values import Condition
 from ....protocol.messages.watching import (
     AgentRow,
     Changes,
@@ -37,7 +36,7 @@ from ...composition import timer
 from ...conditions import Conditions
 from ..inspection.queries import agent_state
 from ..operators import Operators
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.entries import TaskEntry
 from ..tables.term_tables import TermPart, TermTables
 from .change_log import Changed
 
@@ -181,7 +180,7 @@ class Rows:
                 entry.ready,
                 entry.registered_us,
                 entry.reregistered_us,
-                conditions=_by_our_clock(entry),
+                conditions=entry.conditions_by_our_clock(),
                 cordon=entry.cordon,
                 drained=entry.drained,
                 answers=tuple((name, *answer) for name, answer in entry.answers.items()),
@@ -192,7 +191,8 @@ class Rows:
         return None if record is None else AgentRow(agent_id, record.info, record.state, since_us=record.since_us)
 
     def _framework(self, framework_id: FrameworkId) -> FrameworkRow | None:
-        entry = self.cluster.frameworks.get(framework_id) or self._completed(framework_id)
+        completed = (one for one in self.cluster.completed if one.framework_id == framework_id)
+        entry = self.cluster.frameworks.get(framework_id) or next(completed, None)
         if entry is None:
             return None
         record = self.cluster.removed.get(framework_id)
@@ -211,9 +211,6 @@ class Rows:
             demands=() if entry.job else entry.demands[:MAX_DEMANDS],
         )
 
-    def _completed(self, framework_id: FrameworkId) -> FrameworkEntry | None:
-        return next((one for one in self.cluster.completed if one.framework_id == framework_id), None)
-
     def _executor(self, agent_id: str, framework_id: str, executor_id: str) -> ExecutorRow | None:
         agent = self.cluster.agents.get(AgentId(agent_id))
         mine = {} if agent is None else agent.executors.get(FrameworkId(framework_id), {})
@@ -227,7 +224,7 @@ class Rows:
             entry.role,
             entry.info.resources,
             entry.container_id,
-            _first_words(entry.info.command.argv),
+            " ".join(word[:MAX_COMMAND] for word in entry.info.command.argv[:MAX_COMMAND])[:MAX_COMMAND],
         )
 
 
@@ -240,24 +237,6 @@ def _fields(found: dict[str, list[Any]]) -> dict[str, Any]:
 
 def _row_or_key(name: str, row: object | None, key: object) -> tuple[str, object]:
     return (f"no_{name}", key) if row is None else (name, row)
-
-
-def _by_our_clock(agent: AgentEntry) -> tuple[Condition, ...]:
-    if not agent.shift_us:
-        return agent.all_conditions
-    return tuple(replace(one, since_us=one.since_us + agent.shift_us) for one in agent.all_conditions)
-
-
-def _first_words(argv: Iterable[str]) -> str:
-    return " ".join(_until(argv, MAX_COMMAND))[:MAX_COMMAND]
-
-
-def _until(argv: Iterable[str], characters: int) -> Iterator[str]:
-    for word in argv:
-        yield word[:characters]
-        characters -= len(word)
-        if characters <= 0:
-            return
 
 
 class _Watcher(msgspec.Struct, eq=False):

@@ -43,7 +43,6 @@ class EventJournal:
         self._rested_us = dict.fromkeys(EVENT_KINDS, 0)
         #: topic -> the position of the newest event that must not wait for that limit
         self._urgent: dict[str, tuple[int, int]] = dict.fromkeys(EVENT_KINDS, (0, 0))
-        self._due_us: dict[str, int] = {}
         #: (framework, task, kind) of the events of earlier terms
         self._inherited: set[tuple[str, str, str]] = set()
 
@@ -95,10 +94,8 @@ class EventJournal:
         self._write_in(ctx, topic, delays * self._delay_us)
 
     def _write_in(self, ctx: Context, topic: str, delay_us: int) -> None:
-        name, due_us = f"journal:{topic}", ctx.now_us + delay_us
-        if self._delay_us and (not self._timers.is_armed(name) or due_us < self._due_us[topic]):
-            self._due_us[topic] = due_us
-            self._timers.reset(ctx, name, delay_us)
+        if self._delay_us:
+            self._timers.advance(ctx, f"journal:{topic}", delay_us)
 
     def count_write(self, ctx: Context, topic: str) -> None:
         """Count a write towards BURST_WRITES."""

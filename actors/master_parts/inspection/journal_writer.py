@@ -11,7 +11,7 @@ from ..tables.term_tables import TermPart, TermTables
 MAX_BATCH = 200
 """Events in one write. This many of the largest events fit in a log entry."""
 RETRY_DELAYS = 30
-"""A refused write is retried after this many delays: the disk is full, or a master runs an older release."""
+"""A refused write is retried after this many delays: for example, the disk is full."""
 
 
 class JournalWriter(TermPart):

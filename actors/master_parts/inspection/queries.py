@@ -201,9 +201,7 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
         row["failures"] = len(suspect.streak) if (suspect := view.cluster.suspects.get(agent.agent_id)) else 0
         row["unavailability"] = agent.unavailability
         row["executors"] = sum(map(len, agent.executors.values()))
-        row["conditions"] = [
-            asdict(condition) | {"since_us": condition.since_us + agent.shift_us} for condition in agent.all_conditions
-        ]
+        row["conditions"] = list(map(asdict, agent.conditions_by_our_clock()))
     else:
         row["since_us"] = agent.since_us
     return row

@@ -115,7 +115,11 @@ def take_rest(
         result.named.setdefault(executor.framework_id, set())
         if executor.framework_id in cluster.frameworks:
             _take_executor(cluster, agent, executor, held)
-    _find_lost(cluster, agent, executors, result)
+    result.expected.update((r.framework_id, r.executor.executor_id) for r in executors)
+    for framework_id, mine in agent.executors.items():
+        result.lost += [(framework_id, name) for name in mine if (framework_id, name) not in result.expected]
+    for framework_id, executor_id in result.lost:
+        cluster.forget_executor(agent, framework_id, executor_id)
     _find_gone(cluster, agent, result, now_us)
     return _hold(cluster, agent, held)
 
@@ -209,14 +213,6 @@ def find_missing(result: Rejoined, cluster: ClusterState, agent: AgentEntry, tas
                 result.launched.append((task.framework_id, task.task_id))
 
 
-def _find_lost(cluster: ClusterState, agent: AgentEntry, executors: Sequence[ExecutorReport], result: Rejoined) -> None:
-    result.expected.update((r.framework_id, r.executor.executor_id) for r in executors)
-    for framework_id, mine in agent.executors.items():
-        result.lost += [(framework_id, name) for name in mine if (framework_id, name) not in result.expected]
-    for framework_id, executor in result.lost:
-        cluster.forget_executor(agent, framework_id, executor)
-
-
 def _find_gone(cluster: ClusterState, agent: AgentEntry, result: Rejoined, now_us: int) -> None:
     """Find the unreachable tasks that did not return with the agent, so that it reports them reliably. The agent is
     asked until it does, because it ignores the reply to a registration that it has since retried."""
@@ -278,9 +274,8 @@ class Agents(TermPart):
         sender, tasks, size = request.sender, message.tasks, self.portions.portion_of(ctx)
         is_ours = message.cluster_id in ("", self.term.cluster_id)
         if is_ours and message.term < self.term.number and not self._is_first(message):
-            self._request_new_registration(
-                ctx, request
-            )  # before the costly validation: every agent begins like this after a failover
+            # Before the costly validation: every agent begins like this after a failover.
+            self._request_new_registration(ctx, request)
             return
         problem = validation.registration_error(message)
         known: dict[FrameworkId, set[TaskId]] = {}
@@ -406,9 +401,8 @@ class Agents(TermPart):
             if not isinstance(message, RegisterAgent) or self._is_duplicate(ctx, entry, request.sender):
                 continue
             if returning and not message.agent_id:
-                self._request_new_registration(
-                    ctx, request
-                )  # a delayed first request: the agent has since joined and been lost
+                # A delayed first request: the agent has since joined and been lost.
+                self._request_new_registration(ctx, request)
             elif message.info == record.info:
                 self._join(ctx, request.sender, message, entry)
             else:

@@ -6,6 +6,8 @@ The agents are divided into slices and each tick pings one slice, which spreads 
 
 from __future__ import annotations
 
+from itertools import islice, takewhile
+
 from ....protocol.ids import AgentId
 
 SLICES = 10
@@ -70,9 +72,4 @@ class FailureDetector:
 
     def overdue(self, now_us: int, at_most: int) -> list[AgentId]:
         """Up to `at_most` agents past their re-registration deadline. They recur until forgotten or watched."""
-        late: list[AgentId] = []
-        for agent, deadline_us in self._windows.items():
-            if deadline_us > now_us or len(late) >= at_most:
-                break
-            late.append(agent)
-        return late
+        return list(islice(takewhile(lambda agent: self._windows[agent] <= now_us, self._windows), at_most))

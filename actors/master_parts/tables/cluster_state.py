@@ -8,7 +8,6 @@ everything else at once. `consistency.py` checks both.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
 from typing import TypeVar
 
 from ....protocol.access import Access
@@ -28,7 +27,7 @@ from ...access.audit_log import AuditLog
 from ...access.framework_index import FrameworkIndex
 from ...access.secret_store import SecretStore
 from ...allocator.interface import Allocator
-from ...allocator.state import policy_of
+from ...allocator.state import state_of
 from ...problems.suspects import Suspect
 from ...settings import MasterSettings
 from ...task_history import note
@@ -124,7 +123,8 @@ class ClusterState:
         self.framework_index = FrameworkIndex()
         self.agent_with: dict[str, AgentEntry] = {}
         self._executor_agents: dict[FrameworkId, dict[AgentId, None]] = {}
-        self._freed: dict[Key, list[Resources]] = {}
+        #: what was released since the last flush
+        self.unflushed: dict[Key, list[Resources]] = {}
         self.last_number = 0
         #: whether an agent has had operations in this term; reservations can make offers and rows large
         self.has_ledgers = False
@@ -219,8 +219,8 @@ class ClusterState:
         if record is not None:
             self.inactive_agents[entry.agent_id] = record
         self.changes.note(("agent", entry.agent_id))
-        for key in [key for key in self._freed if key[1] == entry.agent_id]:
-            del self._freed[key]
+        for key in [key for key in self.unflushed if key[1] == entry.agent_id]:
+            del self.unflushed[key]
         entry.used = {}
         if entry.registered:
             self.allocator.remove_agent(entry.agent_id)
@@ -250,10 +250,9 @@ class ClusterState:
         """Replace a framework's info, and tell the allocator what its labels ask for."""
         entry.info = info
         self.framework_index.put(entry.framework_id, info)
-        if (policy := policy_of(self.allocator)) is not None:
-            policy.set_priority(entry.framework_id, info.principal, priority_of(info.labels))
+        if (state := state_of(self.allocator)) is not None:
             takes_revocable = REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ())
-            policy.set_takes_revocable(entry.framework_id, takes_revocable)
+            state.set_preferences(entry.framework_id, info.principal, priority_of(info.labels), takes_revocable)
 
     def connect_framework(self, entry: FrameworkEntry, where: Address) -> None:
         self.disconnect_framework(entry)
@@ -327,21 +326,18 @@ class ClusterState:
                 return
             resources = held.resources if isinstance(held, TaskEntry) else held.info.resources
             if resources:
-                self._freed.setdefault((framework, agent, held.role), []).append(resources)
+                self.unflushed.setdefault((framework, agent, held.role), []).append(resources)
 
     def flush(self) -> None:
         """Tell the allocator what was released since the last time."""
-        if not self._freed:
+        if not self.unflushed:
             return
-        freed, self._freed = self._freed, {}
+        freed, self.unflushed = self.unflushed, {}
         for (framework, agent, role), bundles in freed.items():
             resources = bundles[0] if len(bundles) == 1 else total(bundles)
             entry = self.agents.get(agent)
             if entry is not None and (resources := entry.give_back((framework, role), resources)):
                 self.allocator.recover(framework, agent, role, resources)
-
-    def unflushed(self) -> Iterable[tuple[Key, list[Resources]]]:
-        return self._freed.items()
 
     def change(self, task: TaskEntry, state: TaskState, now_us: int, reason: str, message: str) -> bool:
         """Apply a valid state transition. Returns True if the task just became terminal or unreachable, which frees its

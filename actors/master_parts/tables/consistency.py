@@ -59,7 +59,7 @@ def _agent(cluster: ClusterState, agent: AgentEntry) -> Iterator[str]:
         for executor in mine.values():
             if executor.held and executor.info.resources:
                 held.setdefault((framework_id, executor.role), []).append(executor.info.resources)
-    for (framework_id, agent_id, role), bundles in cluster.unflushed():
+    for (framework_id, agent_id, role), bundles in cluster.unflushed.items():
         if agent_id == agent.agent_id:
             held.setdefault((framework_id, role), []).extend(bundles)
     expected = {key: total(bundles) for key, bundles in held.items()}

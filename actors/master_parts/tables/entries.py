@@ -272,6 +272,10 @@ class AgentEntry(msgspec.Struct, eq=False):
         """The conditions that the agent reports, and its quarantine."""
         return self.conditions if self.quarantine is None else (*self.conditions, self.quarantine)
 
+    def conditions_by_our_clock(self) -> tuple[Condition, ...]:
+        """Return `all_conditions` with the leader's times."""
+        return tuple(replace(one, since_us=one.since_us + self.shift_us) for one in self.all_conditions)
+
     @property
     def healthy(self) -> bool:
         """Whether none of the agent's conditions blocks launches."""

@@ -6,7 +6,9 @@ becomes responsible for its resources. Rule 2: this module does not use the allo
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
+from itertools import islice, takewhile
 
 import msgspec
 
@@ -120,12 +122,8 @@ class OfferTable:
 
     def void(self, offers: Sequence[OfferId], reason: str) -> list[Outstanding]:
         """Rescind the offers, and remember the reason."""
-        gone = []
-        for offer in offers:
-            found = self.take(offer)
-            if found is not None:
-                gone.append(found)
-                self._voided[offer] = reason
+        gone = [found for found in map(self.take, offers) if found is not None]
+        self._voided.update((found.offer.offer_id, reason) for found in gone)
         while len(self._voided) > MAX_VOIDED:
             del self._voided[next(iter(self._voided))]
         return gone
@@ -150,12 +148,7 @@ class OfferTable:
 
     def expired(self, now_us: int, at_most: int) -> list[OfferId]:
         """The oldest offers that have timed out."""
-        late: list[OfferId] = []
-        for offer, outstanding in self._all.items():
-            if outstanding.expires_us > now_us or len(late) >= at_most:
-                break
-            late.append(offer)
-        return late
+        return list(islice(takewhile(lambda offer: self._all[offer].expires_us <= now_us, self._all), at_most))
 
     def next_expiry_us(self) -> int | None:
         """When the oldest offer expires; None if there are no offers."""
@@ -167,18 +160,12 @@ class OfferTable:
 
     def after(self, number: int, at_most: int, owners: Iterable[FrameworkId] | None = None) -> list[Outstanding]:
         """The offers whose number is higher, oldest first; with `owners`, only those to these frameworks."""
-        found: list[Outstanding] = []
         if not self._all or _number_of(next(reversed(self._all))) <= number:
-            return found
+            return []
         keys: Iterable[OfferId] = self._all
         if owners is not None:
             keys = sorted((key for owner in owners for key in self._of_framework.get(owner, ())), key=_number_of)
-        for key in keys:
-            if _number_of(key) > number:
-                found.append(self._all[key])
-                if len(found) >= at_most:
-                    break
-        return found
+        return list(islice((self._all[key] for key in keys if _number_of(key) > number), at_most))
 
 
 def _number_of(offer: OfferId) -> int:
@@ -189,17 +176,13 @@ def offers_error(offer_ids: Sequence[OfferId], framework: FrameworkId, offers: O
     """Why these offers cannot be used together by this framework. (Mesos: validation::offer)"""
     if not offer_ids:
         return "No offers specified"
-    if len(offer_ids) > 1:
-        seen = set()
-        for offer_id in offer_ids:
-            if offer_id in seen:
-                return f"Duplicate offer {offer_id} in offer list"
-            seen.add(offer_id)
+    if len(offer_ids) > 1 and (repeated := Counter(offer_ids).most_common(1)[0])[1] > 1:
+        return f"Duplicate offer {repeated[0]} in offer list"
     found = []
-    for offer_id in offer_ids:
-        outstanding = offers.get(offer_id)
+    for name in offer_ids:
+        outstanding = offers.get(name)
         if outstanding is None:
-            return f"Offer {offer_id} is no longer valid"
+            return f"Offer {name} is no longer valid"
         found.append(outstanding)
     for outstanding in found:
         if outstanding.framework_id != framework:

@@ -28,7 +28,7 @@ def quota(role: str, guarantees: str = "", limits: str = "") -> Quota:
 def build(agents: list[str], roles: list[str], *quotas: Quota) -> DrfAllocator:
     """Each role has one framework of its name."""
     allocator = DrfAllocator()
-    allocator.policy.set_quotas({one.role: one for one in quotas})
+    allocator.state.set_quotas({one.role: one for one in quotas})
     for number, total in enumerate(agents):
         allocator.add_agent(AgentId(f"a{number}"), Resources.parse(total), Attributes(), {})
     for role in roles:
@@ -179,7 +179,7 @@ def test_the_fast_path_for_reservations_makes_the_same_offers(monkeypatch: pytes
 )
 def test_an_offer_leaves_a_claim_in_resources_that_the_claimant_can_use(more: str, offered: str) -> None:
     allocator = build([f"{FOUR};disk:50;{more}"], ["e/asker", "e/claimant"])
-    state = allocator.policy.state
+    state = allocator.state
     (pool,) = state.agents.values()
     asker, claimant = (state.client(FrameworkId(role), Role(role)) for role in ("e/asker", "e/claimant"))
     state.claims[pool] = Claim(claimant, (3_000, 0, 30_000), is_weak=False)

@@ -147,7 +147,7 @@ class Bench:
         recovered: dict[str, Record] | None = None,
     ) -> None:
         self.framework = framework or Recorder()
-        self.ctx = Context("framework", Node("peer:f1"), 1_000_000, random.Random(1), recovered)
+        self.ctx = Context("framework", Node("peer:f1"), 1_000_000, random.Random(1), recovered or {})
         self.driver = FrameworkActor(self.framework, masters)
 
     @property

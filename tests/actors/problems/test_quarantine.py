@@ -12,6 +12,7 @@ from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.tables import entries
 from mesos_actor.actors.problems import quarantine
 from mesos_actor.actors.problems.suspects import Suspect
+from mesos_actor.actors.task_history import BRIEF_TEXT
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -175,7 +176,8 @@ def test_a_streak_keeps_nothing_large_of_a_teams_forgotten_framework(
     monkeypatch: pytest.MonkeyPatch, remembered: int
 ) -> None:
     monkeypatch.setattr(entries, "MAX_SMALL_BYTES", 0)  # the text of the failure is then large
-    sim = cluster(agents=1, runs=lambda _: FAILS, master={"max_completed_frameworks": remembered})
+    fails = Run(fails="spawn", text="x" * 400)
+    sim = cluster(agents=1, runs=lambda _: fails, master={"max_completed_frameworks": remembered})
     set_teams(sim)
     for _ in range(2):
         spec = {"name": "b", "role": "lab", "task": [{"name": "t", "command": ["x"]}]}
@@ -183,4 +185,5 @@ def test_a_streak_keeps_nothing_large_of_a_teams_forgotten_framework(
 
     (suspect,) = sim.leader.cluster.suspects.values()
     task, framework, _ = suspect.streak[0]
+    assert len(task.history[-1][3]) == BRIEF_TEXT
     assert not (task.size_bytes or framework.completed or framework.info.labels)

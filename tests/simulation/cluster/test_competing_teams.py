@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator.state import policy_of
+from mesos_actor.actors.allocator.state import state_of
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.master_parts import offers as offers_part
 from mesos_actor.actors.sharing import preemption
@@ -55,9 +55,9 @@ def set_teams(sim: SimCluster) -> None:
 
 
 def holders(sim: SimCluster) -> list[str]:
-    policy = policy_of(sim.leader.allocator)
-    assert policy is not None
-    return sorted(claim.client.role for claim in policy.state.claims.values())
+    state = state_of(sim.leader.allocator)
+    assert state is not None
+    return sorted(claim.client.role for claim in state.claims.values())
 
 
 def test_each_team_has_a_hold_of_its_own_and_only_one() -> None:
@@ -203,7 +203,7 @@ def wishes(sim: SimCluster, roles: int, shapes: int, shape: str) -> None:
 
 def test_gangs_that_use_up_the_visits_take_turns_with_the_others() -> None:
     allocator, shape = build(["cpus:4;mem:400"] * 40, ["first", "second", "third"]), Resources.of(cpus=1)
-    state, patterns = allocator.policy.state, tuple(f"a~{n}" for n in range(30))
+    state, patterns = allocator.state, tuple(f"a~{n}" for n in range(30))
     state.suitability.unmet = lambda demand, _agent: "unmet" if demand.constraints else None
     for name, constraints in (("first", patterns), ("second", patterns), ("third", ())):
         allocator.set_demand(FrameworkId(name), [Demand(Role(name), shape, 2, gang=True, constraints=constraints)])

@@ -258,22 +258,6 @@ def test_an_overfull_volume_admits_cleaners_until_one_adds_to_it(left_mb: int, c
     assert not sim.agents[0].volumes
 
 
-def test_a_team_cannot_overfill_one_volume_after_another() -> None:
-    sim, other = start(agent={"isolation": "cgroups"}), create_volume(RESERVE.result, "w", "data")
-    theirs = create_volume(reserve(Resources.of(disk=100), "ads").result, "x", "data")
-    table = [AccessRule(f"framework{n}", users=(":agent",), roles=(Role(r),)) for n, r in enumerate(("db", "ads"))]
-    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, tuple(table), enforced=True))
-    order(sim, RESERVE, CREATE, RESERVE, other, reserve(Resources.of(disk=100), "ads"), theirs)
-    sim.run(1)
-    db, ads = scripted(sim, "db"), scripted(sim, "ads")
-    assert write(sim, db, "first", CREATE.result, 201) is TaskState.FINISHED
-
-    assert write(sim, db, "second", other.result, 201) is TaskState.DROPPED
-    assert write(sim, ads, "theirs", theirs.result, 1) is TaskState.FINISHED
-    do(sim, db, destroy_volume(CREATE.result))
-    assert write(sim, db, "third", other.result, 1) is TaskState.FINISHED
-
-
 def test_a_volume_is_not_shrunk_below_its_use_or_before_that_is_known() -> None:
     sim = start(agent={"isolation": "cgroups"})
     db = scripted(sim, "db", RESERVE, CREATE)

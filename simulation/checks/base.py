@@ -62,6 +62,13 @@ class ClusterInvariant:
     def fail(self, text: str) -> NoReturn:
         raise InvariantViolation(f"{self.name}: {text}")
 
+    def fail_later(self, text: str) -> None:
+        """Fail after the current event. For listeners, whose exception would count as the sender's own."""
+        self.sim.world.invariants.append(lambda _world, _event: self.fail(text))
+
+    def framework_on(self, host: str) -> SimFramework | None:
+        return next((one for one in self.sim.frameworks if one.name == host), None)
+
     def agent_on(self, host: str) -> SimAgent | None:
         for agent in self.sim.agents:
             if agent.name == host:
@@ -142,8 +149,7 @@ class NothingPromisedTwice(ClusterInvariant):
                 yield agent
 
     def _judge(self, master: Master, agent: AgentEntry) -> None:
-        offered = [master.offers.get(offer_id) for offer_id in master.offers.of_agent(agent.agent_id)]
-        promised = total(one.offer.resources for one in offered if one is not None)
+        promised = total(one.offer.resources for one in master.offers.on_agent(agent.agent_id))
         used = master.cluster.in_use(agent)
         if agent.ledger is not None and agent.ledger.reset_at:
             used = used.without(self._doomed(master, agent, agent.ledger.reset_at))
@@ -196,9 +202,8 @@ class NoStepBack(ClusterInvariant):
         self._over: dict[tuple[str, int, str, str], TaskState] = {}
 
     def look(self, event: Event) -> None:
-        for framework in self.sim.frameworks:
-            if framework.name == event.host:
-                self._judge(framework)
+        if (framework := self.framework_on(event.host)) is not None:
+            self._judge(framework)
 
     def finish(self) -> None:
         for framework in self.sim.frameworks:

@@ -29,7 +29,6 @@ class QuarantineNeedsEvidence(ClusterInvariant):
         self._failed: dict[AgentId, dict[FrameworkId, set[tuple[TaskId, str]]]] = {}
         self._ran_on: dict[FrameworkId, set[AgentId]] = {}
         self._owners: dict[FrameworkId, str] = {}
-        self._broken = ""
         for kind in (Update, RunTasks, Subscribed):
             sim.world.listen(kind, self._sent)
 
@@ -51,14 +50,13 @@ class QuarantineNeedsEvidence(ClusterInvariant):
             task = framework.tasks.get(message.tasks[0].task_id)
             if task is not None and (agent := cluster.agents.get(task.agent_id)) is not None:
                 is_barred = agent.quarantine or task.framework_id in cluster.withheld.get(task.agent_id, ())
-                self._broken = f"{host} launches {task.task_id} on {task.agent_id}" if is_barred else self._broken
+                if is_barred:
+                    self.fail_later(f"{host} launches {task.task_id} on {task.agent_id}, which is set aside")
 
     def look(self, event: Event) -> None:
         self.finish()
 
     def finish(self) -> None:
-        if self._broken:
-            self.fail(f"{self._broken}, which is set aside")
         for cluster in (master.actor.cluster for master in self.sim.masters if master.leads):
             for agent_id, frameworks in cluster.withheld.items():
                 witnesses = {
@@ -107,21 +105,12 @@ class CordonsAreRespected(ClusterInvariant):
     """A master launches no task on a cordoned agent, and evicts a service's copy only in a forced drain."""
 
     name = "cordons-are-respected"
-    looks_at = (RunTasks, KillTask)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._evicted: set[TaskKey] = set()
-        self._broken = ""
         sim.world.listen(RunTasks, self._sent)
         sim.world.listen(KillTask, self._sent)
-
-    def look(self, event: Event) -> None:
-        self.finish()
-
-    def finish(self) -> None:
-        if self._broken:
-            self.fail(self._broken)
 
     def _sent(self, host: str, message: Message) -> None:
         assert isinstance(message, RunTasks | KillTask)
@@ -133,9 +122,9 @@ class CordonsAreRespected(ClusterInvariant):
             return
         if isinstance(message, RunTasks):
             if agent.cordon is not None or agent.down:
-                self._broken = f"{host} launches {task.task_id} on {agent.agent_id}, which is cordoned"
+                self.fail_later(f"{host} launches {task.task_id} on {agent.agent_id}, which is cordoned")
         elif message.killed_by == DRAIN and (task.framework_id, task.task_id) not in self._evicted:
             self._evicted.add((task.framework_id, task.task_id))
             owners = [one.framework for one in self.sim.frameworks if one.up and one.framework_id == task.framework_id]
             if agent.drain is None or (not agent.drain.force and any(isinstance(one, Service) for one in owners)):
-                self._broken = f"{host} evicts {task.task_id}, which the drain {agent.drain} does not allow"
+                self.fail_later(f"{host} evicts {task.task_id}, which the drain {agent.drain} does not allow")

@@ -64,18 +64,11 @@ class JobsOfAGangGoTogether(ClusterInvariant):
     """The jobs of a gang are launched by one message, which the master carries out for all of them or for none."""
 
     name = "jobs-of-a-gang-go-together"
-    looks_at = (Accept,)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         sim.world.listen(Accept, self._sent)
         sim.world.listen(AcceptGang, self._sent)
-        #: Found while the framework sends, where an exception would count as its own.
-        self._fault = ""
-
-    def look(self, event: Event) -> None:
-        if self._fault:
-            self.fail(self._fault)
 
     def _sent(self, _host: str, message: object) -> None:
         assert isinstance(message, Accept | AcceptGang)
@@ -86,7 +79,7 @@ class JobsOfAGangGoTogether(ClusterInvariant):
             for run in mine.framework.records if isinstance(mine.framework, CommandUser) else ():
                 gang = {member.job_id for member in run.gang}
                 if gang & launched and not (is_atomic and gang == launched):
-                    self._fault = f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}"
+                    self.fail_later(f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}")
 
 
 class EveryJobEnds(ClusterInvariant):
@@ -161,7 +154,7 @@ class CopiesKeepTheirDistance(ClusterInvariant):
         self._sites: dict[AgentId, Site] = {}
 
     def look(self, event: Event) -> None:
-        mine = next((one for one in self.sim.frameworks if one.name == event.host), None)
+        mine = self.framework_on(event.host)
         if mine is None or not isinstance(event.message, Offers) or not isinstance(mine.framework, Service):
             return
         if all(event.sender != master.address for master in self.sim.masters):
@@ -180,7 +173,7 @@ class NoCopyEndedTooSoon(ClusterInvariant):
     reduces the number of running copies."""
 
     name = "no-copy-ended-too-soon"
-    looks_at = (Update, Kill)
+    looks_at = (Update,)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
@@ -191,12 +184,9 @@ class NoCopyEndedTooSoon(ClusterInvariant):
         #: Tasks whose checks do not pass. They serve nobody, so they count neither as copies nor as replacements.
         self._unready: set[TaskKey] = set()
         self._judged: set[TaskKey] = set()
-        self._broken = ""
-        """A pending violation. Raised at the next event, because the framework's handler is still running."""
         sim.world.listen(Kill, self._told)
 
     def look(self, event: Event) -> None:
-        self.finish()
         message = event.message
         if not isinstance(message, Update) or self.sim.is_master(event.host):
             return
@@ -217,10 +207,6 @@ class NoCopyEndedTooSoon(ClusterInvariant):
                 ran[int(generation)] = False
             elif state in TERMINAL:
                 self._judged.add((message.framework_id, task_id))  # its RUNNING may still arrive, and is then stale
-
-    def finish(self) -> None:
-        if self._broken:
-            self.fail(self._broken)
 
     def _service_on(self, host: str) -> Service | None:
         mine = next((one.framework for one in self.sim.frameworks if one.name == host), None)
@@ -248,7 +234,7 @@ class NoCopyEndedTooSoon(ClusterInvariant):
             return  # a drain may stop copies above the minimum
         ran, this = self._ran.get((message.framework_id, copy), {}), int(generation)
         if ran.get(this) and not any(other > this or runs for other, runs in ran.items() if other != this):
-            self._broken = f"{host} ends {message.task_id}, and no other task of copy {index} has run"
+            self.fail_later(f"{host} ends {message.task_id}, and no other task of copy {index} has run")
 
 
 SERVICES: tuple[type[ClusterInvariant], ...] = (NoCopyEndedTooSoon,)
@@ -267,7 +253,7 @@ class MaxRunningIsKept(ClusterInvariant):
     looks_at = (Offers,)
 
     def look(self, event: Event) -> None:
-        mine = next((one for one in self.sim.frameworks if one.name == event.host), None)
+        mine = self.framework_on(event.host)
         if mine is None or not mine.up or not isinstance(mine.framework, Batch):
             return
         known = mine.driver.known.tasks
@@ -379,7 +365,6 @@ class JobsRepeatNothing(ClusterInvariant):
         self._launched: set[TaskKey] = set()
         #: (cron job, scheduled time) -> the operation that submits its batch
         self._runs: dict[tuple[FrameworkId, str], str] = {}
-        self._repeated = ""
         sim.world.listen(Accept, self._sent)
         sim.world.listen(SubmitJob, self._sent)
 
@@ -389,7 +374,7 @@ class JobsRepeatNothing(ClusterInvariant):
         if isinstance(message, Accept):
             keys = {(message.framework_id, task.task_id) for launch in message.operations for task in launch.tasks}
             if twice := keys & self._launched:
-                self._repeated = f"{host} launched {min(twice)} again"
+                self.fail_later(f"{host} launched {min(twice)} again")
             self._launched |= keys
         elif isinstance(message, SubmitJob):
             log = JobLog()
@@ -397,11 +382,7 @@ class JobsRepeatNothing(ClusterInvariant):
             run, _ = read_state(log.state)
             key = (FrameworkId(run.labels[CRON_LABEL]), run.spec["task"][0]["env"][SCHEDULED_TIME])
             if self._runs.setdefault(key, message.operation_id) != message.operation_id:
-                self._repeated = f"{host} submitted a second batch for {key}"
-
-    def finish(self) -> None:
-        if self._repeated:
-            self.fail(self._repeated)
+                self.fail_later(f"{host} submitted a second batch for {key}")
 
 
 JOBS: tuple[type[ClusterInvariant], ...] = (OneSchedulerPerJob, JobsRepeatNothing)

@@ -76,18 +76,9 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
                 stale.pop(key, None)
 
     def _framework_of(self, executor_host: str) -> FrameworkId:
-        for container_id, host in self.sim.executor_hosts.items():
-            if host.name == executor_host:
-                return next(
-                    (
-                        container.launch.framework_id
-                        for agent in self.sim.agents
-                        for name, container in agent.survivors.containers.items()
-                        if name == container_id
-                    ),
-                    FrameworkId(""),
-                )
-        return FrameworkId("")
+        principal = self.sim.world.hosts[executor_host].principal
+        known = (agent.executor_principals.get(principal) for agent in self.sim.agents)
+        return next((FrameworkId(one[0]) for one in known if one is not None), FrameworkId(""))
 
     def _judge(self, agent: str, key: TaskKey) -> None:
         term = self._stale.get(agent, {}).get(key)
@@ -188,9 +179,7 @@ class SilenceStarvesNobody(ClusterInvariant):
             for framework_id, framework in master.cluster.frameworks.items()
             if framework.connected
             and not master.offers.of_framework(framework_id)
-            and master.led.offers.backoff.is_eligible(
-                framework_id, framework.info.principal
-            )  # else it was silent itself
+            and master.led.offers.backoff.is_eligible(framework_id, framework.info.principal)  # not silent itself
         }
         before_us, self._wanted_us = self._wanted_us, {}
         for offer_id, since_us in self._offered_us.items():
@@ -250,7 +239,7 @@ class NoInstanceTwice(ClusterInvariant):
     looks_at = (Offers,)
 
     def look(self, event: Event) -> None:
-        mine = next((one for one in self.sim.frameworks if one.name == event.host), None)
+        mine = self.framework_on(event.host)
         if mine is None or not mine.up or not isinstance(mine.framework, Batch):
             return
         running = mine.framework.state.running

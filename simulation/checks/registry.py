@@ -111,8 +111,7 @@ class OneHistory(ClusterInvariant):
             if first[:2] != (term, data):
                 self.fail(
                     f"entry {index} is {data[:60]!r} of term {term} for {master.name}, and was {first[1][:60]!r} of "
-                    "term "
-                    f"{first[0]} for {first[2]}"
+                    f"term {first[0]} for {first[2]}"
                 )
         self._seen[master.name] = len(master.applied)
 

@@ -102,7 +102,6 @@ class SimAgent:
         self.survivors = Survivors(lambda: world.schedule.now_us)
         """The state that survives an agent crash: running containers and sandboxes."""
         self.runs = runs
-        """Whether the `disk` port reports shortages. Commands write at once in any case."""
         self._containerizer: StoppableContainerizer | None = None
         self._executors = executors
         self._executors_begun = 0

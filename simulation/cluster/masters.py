@@ -42,7 +42,7 @@ def registry_of(master: Address) -> Address:
 
 
 class SimDatabase:
-    """Implements runtime.history.port.Database. Create another one to wipe the disk."""
+    """Implements the `Database` of the history port. Create another one to wipe the disk."""
 
     def __init__(self, host: Host) -> None:
         self._host = host

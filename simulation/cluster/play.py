@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any, Protocol
 
 import msgspec
@@ -77,73 +78,6 @@ class Cluster(Protocol):
     def add_executor(self, executor_id: str, make: Callable[[], Executor]) -> None: ...
 
 
-class Operations:
-    """Starts these steps for `Play`, and ends them."""
-
-    def __init__(self, sim: Cluster) -> None:
-        self._sim = sim
-        self._clients = sim.clients
-        #: The requests that submit jobs.
-        self._submissions: list[OperationId] = []
-        #: Of those, the jobs that run until they are removed, and have not been asked to.
-        self._endless: list[tuple[OperationId, str]] = []
-
-    def drain(self, step: DrainAgent) -> None:
-        """Cordon or drain the agent, unless it is down, and uncordon it later."""
-        agent_id = self._sim.agents[step.agent % len(self._sim.agents)].agent_id
-        if not agent_id:
-            return
-        drain = Drain(deadline_ms=step.deadline_ms, force=step.force) if step.evicts else None
-        order = self._clients.ask(lambda operation_id: CordonAgent(operation_id, agent_id, "", drain))
-        end_us = self._sim.world.now_us + step.lasts_us
-
-        def uncordon(operation_id: OperationId) -> Message | None:
-            is_due = self._sim.world.now_us >= end_us and self._clients.answer(order) is not None
-            return UncordonAgent(operation_id, agent_id) if is_due else None
-
-        self._clients.ask(uncordon)
-
-    def fail_probes(self, step: FailProbes) -> None:
-        """Let the probes of one agent fail or hang for a time."""
-        world = self._sim.world
-        end_us, result = world.now_us + step.lasts_us, None if step.hangs else False
-        agent = self._sim.agents[step.agent % len(self._sim.agents)]
-        agent.probes = lambda order: result if world.now_us < end_us else passes_by_default(order)
-
-    def run_job(self, step: RunJob) -> None:
-        """Submit the job as an operator."""
-        job = Submission(step.kind, step.spec(f"job{len(self._submissions)}"))
-        scheduler = make_scheduler(CronSchedule, job)
-        self._submissions.append(self._clients.ask(lambda operation_id: job.message(operation_id, scheduler)))
-        if step.kind != "batch":
-            self._endless.append((self._submissions[-1], step.kind))
-        if self._sim.world.plan.calm:
-            self.wind_up()
-
-    def wind_up(self) -> None:
-        """Remove the services and cron jobs."""
-        while self._endless:
-            self._remove(*self._endless.pop())
-
-    def _remove(self, submission: OperationId, kind: str) -> None:
-        def removal(operation_id: OperationId) -> Message | None:
-            answer = self._clients.answer(submission)
-            if answer is None or not answer.ok:
-                return None
-            job = FrameworkId(answer.data.decode())
-            if kind == "cron":
-                return Teardown(job, operation_id, "removed")
-            return Instruct(operation_id, job, json.dumps({"do": "remove"}).encode())
-
-        self._clients.ask(removal)
-
-    def unfinished(self) -> Iterator[str]:
-        """Yield the jobs that are not submitted or have not ended, including the runs of cron jobs."""
-        yield from (f"the job of {one}" for one in self._submissions if self._clients.answer(one) is None)
-        if self._submissions and (leader := self._sim.leading()) is not None:
-            yield from (one.info.name for one in leader.cluster.frameworks.values() if one.job is not None)
-
-
 class Play:
     """Runs each step of a workload when it is due. Created by `SimCluster.play`. Raises ConfigError for a transfer to a
     master that does not exist."""
@@ -155,7 +89,10 @@ class Play:
         """The frameworks that the steps started, including services."""
         self.services: list[SimFramework] = []
         self._users: list[RegistryUser | Intruder] = []
-        self._operations = Operations(sim)
+        #: The requests that submit jobs.
+        self._submissions: list[OperationId] = []
+        #: Of those, the jobs that run until they are removed, and have not been asked to.
+        self._endless: list[tuple[OperationId, str]] = []
         self._removed: set[str] = set()
         self._gone: set[int] = set()
         self._left = 0
@@ -172,17 +109,19 @@ class Play:
     def unfinished(self) -> Iterator[str]:
         """Yield the names of those of its frameworks and jobs that can end, and have not."""
         yield from (mine.name for mine in self.frameworks if not mine.ended and not mine.host.gone)
-        yield from self._operations.unfinished()
+        yield from (f"the job of {one}" for one in self._submissions if self._clients.answer(one) is None)
+        if self._submissions and (leader := self._sim.leading()) is not None:  # includes the runs of cron jobs
+            yield from (one.info.name for one in leader.cluster.frameworks.values() if one.job is not None)
 
     def wind_up(self) -> None:
         """Ask the services to stop, and silence the registry users and hostile clients."""
-        self._operations.wind_up()
+        self._remove_jobs()
         for user in self._users:
             user.resting = True
         for service in self.services:
             if service.name not in self._removed and not service.host.gone:
                 self._removed.add(service.name)
-                self._clients.ask(lambda operation_id, service=service: _removal(operation_id, service))  # type: ignore[misc]
+                self._clients.ask(partial(_instruction, service, {"do": "remove"}))
 
     def _do(self, step: AnyStep) -> None:
         sim = self._sim
@@ -206,11 +145,11 @@ class Play:
             case Redefine():
                 self._redefine(step)
             case RunJob():
-                self._operations.run_job(step)
+                self._run_job(step)
             case FailProbes():
-                self._operations.fail_probes(step)
+                self._fail_probes(step)
             case DrainAgent():
-                self._operations.drain(step)
+                self._drain(step)
             case DoChores():
                 sim.add_executor("a", Worker)
                 sim.add_executor("b", Worker)
@@ -233,6 +172,55 @@ class Play:
             case Intrude():
                 self._users.append(self._clients.intrude(step.pace_us))
 
+    def _drain(self, step: DrainAgent) -> None:
+        """Cordon or drain the agent, unless it is down, and uncordon it later."""
+        agent_id = self._sim.agents[step.agent % len(self._sim.agents)].agent_id
+        if not agent_id:
+            return
+        drain = Drain(deadline_ms=step.deadline_ms, force=step.force) if step.evicts else None
+        order = self._clients.ask(lambda operation_id: CordonAgent(operation_id, agent_id, "", drain))
+        end_us = self._sim.world.now_us + step.lasts_us
+
+        def uncordon(operation_id: OperationId) -> Message | None:
+            is_due = self._sim.world.now_us >= end_us and self._clients.answer(order) is not None
+            return UncordonAgent(operation_id, agent_id) if is_due else None
+
+        self._clients.ask(uncordon)
+
+    def _fail_probes(self, step: FailProbes) -> None:
+        """Let the probes of one agent fail or hang for a time."""
+        world = self._sim.world
+        end_us, result = world.now_us + step.lasts_us, None if step.hangs else False
+        agent = self._sim.agents[step.agent % len(self._sim.agents)]
+        agent.probes = lambda order: result if world.now_us < end_us else passes_by_default(order)
+
+    def _run_job(self, step: RunJob) -> None:
+        """Submit the job as an operator."""
+        job = Submission(step.kind, step.spec(f"job{len(self._submissions)}"))
+        scheduler = make_scheduler(CronSchedule, job)
+        self._submissions.append(self._clients.ask(lambda operation_id: job.message(operation_id, scheduler)))
+        if step.kind != "batch":
+            self._endless.append((self._submissions[-1], step.kind))
+        if self._sim.world.plan.calm:
+            self._remove_jobs()
+
+    def _remove_jobs(self) -> None:
+        """Remove the services and cron jobs that `_run_job` has submitted."""
+        while self._endless:
+            self._remove(*self._endless.pop())
+
+    def _remove(self, submission: OperationId, kind: str) -> None:
+        def removal(operation_id: OperationId) -> Message | None:
+            answer = self._clients.answer(submission)
+            if answer is None or not answer.ok:
+                return None
+            job = FrameworkId(answer.data.decode())
+            if kind == "cron":
+                return Teardown(job, operation_id, "removed")
+            return Instruct(operation_id, job, json.dumps({"do": "remove"}).encode())
+
+        self._clients.ask(removal)
+
     def _redefine(self, step: Redefine) -> None:
         running = [service for service in self.services if service.name not in self._removed and service.up]
         if running:
@@ -241,7 +229,7 @@ class Play:
             command = ("exit", "1") if step.fails else ("sleep", f"{100_001 + step.at_us}")
             spec = msgspec.structs.replace(service.framework.state.spec, command=command)
             wanted = {"do": "apply", "spec": msgspec.to_builtins(spec)}
-            self._clients.ask(lambda operation_id: _instruction(operation_id, service, wanted))
+            self._clients.ask(partial(_instruction, service, wanted))
 
     def _kill(self, nth: int) -> None:
         known = [task_id for mine in self._sim.frameworks if mine.up for task_id in mine.driver.known.tasks]
@@ -266,11 +254,7 @@ def _check_step(step: AnyStep, masters: int) -> None:
         raise ConfigError(f"to {step.to!r} of a transfer: must be the number of a master, below {masters}, or None")
 
 
-def _removal(operation_id: OperationId, service: SimFramework) -> Message | None:
-    return _instruction(operation_id, service, {"do": "remove"})
-
-
-def _instruction(operation_id: OperationId, service: SimFramework, wanted: dict[str, object]) -> Message | None:
+def _instruction(service: SimFramework, wanted: Mapping[str, object], operation_id: OperationId) -> Message | None:
     if not service.up or service.ended or not service.framework.framework_id:
         return None
     return Instruct(operation_id, service.framework.framework_id, json.dumps(wanted).encode())

@@ -48,16 +48,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-def _option(config: pytest.Config, name: str) -> Any:
-    return config.getoption(name)
-
-
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", MARK)
-    if _option(config, "--sim-runs") < 1:
-        raise pytest.UsageError(f"--sim-runs {_option(config, '--sim-runs')}: must be at least 1")
-    if _option(config, "--sim-replay") is not None:
-        config.stash[_REPLAY] = _read(_option(config, "--sim-replay"))
+    if config.getoption("--sim-runs") < 1:
+        raise pytest.UsageError(f"--sim-runs {config.getoption('--sim-runs')}: must be at least 1")
+    if config.getoption("--sim-replay") is not None:
+        config.stash[_REPLAY] = _read(config.getoption("--sim-replay"))
 
 
 _REPLAY: pytest.StashKey[Replay] = pytest.StashKey()
@@ -91,7 +87,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    runs, first = _option(metafunc.config, "--sim-runs"), _option(metafunc.config, "--sim-seed")
+    runs, first = metafunc.config.getoption("--sim-runs"), metafunc.config.getoption("--sim-seed")
     seeds: Sequence[int] = range(first, first + runs) if runs > 1 else ()
     replay = metafunc.config.stash.get(_REPLAY, None)
     if replay is not None and f"seed{replay.seed}" in replay.test.partition("[")[2]:
@@ -144,10 +140,10 @@ def _story(item: pytest.Item, error: BaseException) -> list[tuple[str, str]]:
     from .reporting import Failure
 
     failure = Failure(item, recording, error)
-    sections = _attempt("simulation", lambda: failure.text(_option(item.config, "--sim-trace")))
-    if _option(item.config, "--sim-mermaid"):
+    sections = _attempt("simulation", lambda: failure.text(item.config.getoption("--sim-trace")))
+    if item.config.getoption("--sim-mermaid"):
         sections += _attempt("sequence diagram", failure.mermaid)
-    if (picture := _option(item.config, "--sim-svg")) is not None:
+    if (picture := item.config.getoption("--sim-svg")) is not None:
         sections += _attempt("picture", lambda: f"{picture}: {picture.write_text(failure.svg())} characters")
     return sections
 
@@ -178,7 +174,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
     from .. import recording
 
     replay = item.config.stash.get(_REPLAY, None)
-    seed = replay.seed if replay is not None else _option(item.config, "--sim-seed")
+    seed = replay.seed if replay is not None else item.config.getoption("--sim-seed")
     faults = None if replay is None else replay.faults
     work = () if replay is None else replay.work
     current = recording.current = item.stash[_RECORDING] = recording.Recording(item.nodeid, seed, faults, work)
@@ -212,7 +208,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalClu
     one that is named. `spawn`, `until` and `run` work as in `sim`, in real time."""
     from .local_cluster import LocalCluster
 
-    masters = _option(request.config, "--cluster-masters")
+    masters = request.config.getoption("--cluster-masters")
     with LocalCluster(tmp_path, masters=masters) as local:
         request.node.stash[_REAL] = local
         yield local

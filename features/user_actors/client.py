@@ -14,9 +14,8 @@ from ...actors.callbacks import CallbackActor, CallbackHost, Callbacks
 from ...actors.leader_search import LeaderSearch
 from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
 from ...protocol.ids import Address, FrameworkId, Node, OperationId, node_of
-from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct
-from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Posted, Refused
+from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from ...protocol.senders import Sender
 from ..jobs.hosting.submission import Submission
 from .caller import IDLE_S, TICK_S, Call, Caller
@@ -187,7 +186,7 @@ class ClientActor(CallbackActor):
         submission = Submission("actors", msgspec.to_builtins(self._spec))
         ctx.send(self._search.current, submission.message(self._submission, ActorSupervisor(self._spec)))
 
-    def _own_timer(self, ctx: Context, name: str) -> None:
+    def _on_driver_timer(self, ctx: Context, name: str) -> None:
         if not self._has_heard and self._pending:
             self._problem = f"no leading master answers at {', '.join(self._search.masters)}; check address and keys"
             self._search.lost()
@@ -258,11 +257,7 @@ class ClientActor(CallbackActor):
     def _end_order(self, ctx: Context, operation_id: OperationId, answer: list[Location] | MesosActorError) -> None:
         self.call(ctx, "on_answer", self._pending.pop(operation_id).on_answer, answer)
 
-    @handles(Posted, sender=Sender.PORT)
-    def on_posted(self, ctx: Context, sender: Address, message: Message) -> None:
-        """Only wakes the actor: posted values are delivered after every event."""
-
-    def _stop_asked(self, ctx: Context, failover: bool) -> None:
+    def _on_stop_request(self, ctx: Context, failover: bool) -> None:
         self._end(ctx, "closed")
 
 

@@ -88,9 +88,8 @@ def test_planted_bug_a_restart_forgets_the_handled_time(monkeypatch: pytest.Monk
         cron.cursor.handled_s -= 60
 
     monkeypatch.setattr(Cron, "on_start", forgetful)
-    outage(sim, 1)
     with pytest.raises(InvariantViolation, match="second batch"):
-        sim.check()
+        outage(sim, 1)
 
 
 def test_suspension_changed_spec_and_bounded_history_survive_a_restart() -> None:

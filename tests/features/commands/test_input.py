@@ -88,7 +88,7 @@ def test_a_pipe_that_takes_a_piece_twice_would_be_noticed(monkeypatch: pytest.Mo
     def forgetful(port: Any, message: WriteFile) -> None:
         files = port._survivors.files[message.framework_id, message.container_id]
         files["stdout"] += message.data
-        port._ends.tell(FileData(message.operation_id, 0, len(files["stdout"]), closed=message.end))
+        port._ends.send(FileData(message.operation_id, 0, len(files["stdout"]), closed=message.end))
 
     monkeypatch.setattr(FakeContainerizer, "_HANDLERS", FakeContainerizer._HANDLERS | {WriteFile: forgetful})
     source = Source(numbered(600_000), repeatable=False)
@@ -155,7 +155,7 @@ def test_a_key_hit_by_accident_does_not_end_a_task_that_takes_no_input(
     monkeypatch: pytest.MonkeyPatch, typed: bool, outcome: str
 ) -> None:
     def without(port: Any, message: WriteFile) -> None:
-        port._ends.tell(FileData(message.operation_id, 0, 0, error="it has none", closed=True))
+        port._ends.send(FileData(message.operation_id, 0, 0, error="it has none", closed=True))
 
     monkeypatch.setattr(FakeContainerizer, "_HANDLERS", FakeContainerizer._HANDLERS | {WriteFile: without})
     source = Source(b"\n", repeatable=False, typed=typed)

@@ -11,7 +11,8 @@ message is unreadable, its sender gets a refusal and the rest of the frame is de
 and counted. Decoding never runs code named by the data.
 
 The message count is read from the header before decoding; otherwise 17 MiB of untrusted data could become gigabytes of
-objects. Above `FRAME_TARGET_MESSAGES`, each message is decoded only on delivery (`Bulk`).
+objects. Above `FRAME_TARGET_MESSAGES`, each message is decoded only on delivery (`Bulk`). For the same reason, the
+values of a client's long message are counted before it is decoded.
 """
 
 from __future__ import annotations
@@ -49,6 +50,9 @@ MAX_FRAME_MESSAGES = 32_768
 MAX_MESSAGE_BYTES = 16 << 20
 """A longer message is refused where it is sent (gRPC's default is 4 MiB; Mesos has no bound)."""
 
+MAX_CLIENT_VALUES = 1 << 20
+"""A client's message with this many values, the names of fields included, is refused: 16 MiB of empty maps would take
+over a gigabyte. A launch of 10,000 plain tasks has a quarter of them."""
 MAX_FRAME_BYTES = FRAME_TARGET_BYTES + MAX_MESSAGE_BYTES + (1 << 16)
 """A longer frame ends its connection (ZMQ_MAXMSGSIZE). No batch can be longer, because a batch is below its target size
 before its last message is added."""
@@ -76,6 +80,15 @@ BAD_DATA = (msgspec.DecodeError, RecursionError, UnicodeDecodeError)
 
 BAD_VALUE = (msgspec.EncodeError, RecursionError, UnicodeEncodeError, OverflowError, TypeError, ValueError)
 """Exceptions from encoding a local value: a lone surrogate, an integer above 64 bits, a wrong type."""
+
+
+_LENGTH_BYTES = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xC7: 1, 0xC8: 2, 0xC9: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
+"""First byte of a bin, ext or str -> the size of its length (msgpack's spec.md, "Formats")."""
+_FIXED_BYTES = {
+    **{0xA0 + size: size for size in range(32)},
+    **dict(enumerate((1, 2, 4, 2, 3, 5, 4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 2, 3, 5, 9, 17, 1, 2, 4, 2, 4, 2, 4), 0xC4)),
+}
+"""First byte of a value -> the bytes that always follow it."""
 
 
 class FrameTooFull(PeerError):
@@ -308,15 +321,31 @@ def packed(envelopes: Sequence[Envelope | msgspec.Raw]) -> Sequence[Envelope | m
         return envelopes  # they are delivered all the same
 
 
-def read_envelope(data: msgspec.Raw) -> Envelope | Unreadable:
+def read_envelope(data: msgspec.Raw, of_client: bool = False) -> Envelope | Unreadable:
     """One message of a Bulk. Raises PeerError when not even its addresses can be read."""
     try:
+        if of_client and len(data) >= MAX_CLIENT_VALUES <= count_values(memoryview(data), MAX_CLIENT_VALUES):
+            raise msgspec.DecodeError(f"it has {MAX_CLIENT_VALUES} values or more; send fewer at once")
         return _envelope_decoder.decode(data)
     except BAD_DATA as error:
         try:
             return _unreadable(_raw_envelope_decoder.decode(data), error)
         except BAD_DATA:
             raise PeerError(f"envelope cannot be read: {_text(error)}") from error
+
+
+def count_values(data: memoryview, most: int) -> int:
+    """Return the number of msgpack values in `data`, at most `most`, without building them. Arrays and maps count
+    beside their items. Accepts any bytes."""
+    at = 0
+    for count in range(most):
+        if at >= len(data):
+            return count
+        first = data[at]
+        body = at + 1 + _FIXED_BYTES.get(first, 0)
+        length_bytes = _LENGTH_BYTES.get(first)
+        at = body + int.from_bytes(data[at + 1 : at + 1 + length_bytes]) if length_bytes else body
+    return most
 
 
 def read_frame(data: bytes | memoryview) -> tuple[Frame, list[Unreadable]]:

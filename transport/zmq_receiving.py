@@ -16,6 +16,7 @@ import zmq
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
 from .codec import (
+    MAX_CLIENT_VALUES,
     SHORT_FRAME_BYTES,
     Batch,
     Bulk,
@@ -197,8 +198,9 @@ class Receiver:
             self._state.count("dropped.late", node=connection.node)
             return 1
         data = _contents(part)
-        # Leave a client's messages undecoded if they will be queued.
-        found = self._decode(data, connection.node, bool(self._turns) and connection.is_client)
+        # Leave a client's messages undecoded if they will be queued, or may have too many values.
+        late = connection.is_client and (bool(self._turns) or len(data) >= MAX_CLIENT_VALUES)
+        found = self._decode(data, connection.node, late)
         if found is None:
             return 1
         frame, bad = found
@@ -209,7 +211,7 @@ class Receiver:
 
     def _on_first_frame(self, routing_id: bytes, part: zmq.Frame) -> int:
         data = _contents(part)
-        found = self._decode(data, "")
+        found = self._decode(data, "", len(data) >= MAX_CLIENT_VALUES)
         if found is None:
             if len(data) > SMALL_FRAME_BYTES:
                 self._hang_up_on_stranger(part)
@@ -367,7 +369,7 @@ class Receiver:
                 envelope = item
             else:
                 assert isinstance(item, msgspec.Raw)
-                found = self._decode_late(node, item)
+                found = self._decode_late(node, principal, item)
                 if found is None:
                     continue
                 envelope = found
@@ -376,9 +378,9 @@ class Receiver:
                 continue
             deliver(envelope.to, Address(f"{node}/{envelope.sender}"), principal, envelope.cause, envelope.message)
 
-    def _decode_late(self, node: Node, data: msgspec.Raw) -> Envelope | None:
+    def _decode_late(self, node: Node, principal: Principal, data: msgspec.Raw) -> Envelope | None:
         try:
-            found = read_envelope(data)
+            found = read_envelope(data, of_client=not is_trusted(principal))
         except PeerError as error:
             self._state.count("dropped.undecodable", node=node, error=str(error))
             return None

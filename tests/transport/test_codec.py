@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import msgpack
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import LocalError, PeerError, StorageError
@@ -16,6 +17,7 @@ from mesos_actor.protocol.messages.executors import ShutdownYourself
 from mesos_actor.protocol.messages.records import UserRecord
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Refused
 from mesos_actor.transport import codec
+from mesos_actor.transport.codec import count_values
 from tests.strategies import messages, records, structs
 
 NODE = Node("peer:ab")
@@ -311,3 +313,29 @@ def test_the_first_frames_of_a_process_are_read_like_all_later_ones(monkeypatch:
             monkeypatch.setattr(codec, "_frame_decoder", decoder)
             results.append(codec.read_frame(frame_of(good, body)))
         assert results[0] == results[1]
+
+
+SIZES = (0, 1, 2, 4, 8, 16, 31, 32, 300, 70_000)
+BLOBS = [one for size in SIZES for one in (b"\x90" * size, "x" * size, msgpack.ExtType(1, b"\x90" * size))]
+NUMBERS = [sign * (1 << bits) for sign in (1, -1) for bits in (0, 7, 8, 16, 32)]
+SCALARS = st.sampled_from([None, True, 0.5, *NUMBERS, *BLOBS])
+VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=10)
+
+
+def values_in(value: object) -> int:
+    if isinstance(value, dict):
+        return len(value) + values_in(list(value.values()))
+    return 1 + sum(map(values_in, value)) if isinstance(value, list) else 1
+
+
+@given(VALUES)
+@example([*BLOBS, *NUMBERS, [0] * 70_000, dict.fromkeys(map(str, range(20)))])
+def test_every_value_counts_once_whatever_its_size(value: object) -> None:
+    data, count = memoryview(msgpack.Packer().pack(value)), values_in(value)
+
+    assert (count_values(data, count + 5), count_values(data, count - 1)) == (count, count - 1)
+
+
+@given(st.binary())
+def test_any_bytes_have_a_count(data: bytes) -> None:
+    assert count_values(memoryview(data), 1_000) <= len(data)

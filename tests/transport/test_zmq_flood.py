@@ -13,9 +13,16 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Term, address
 from mesos_actor.protocol.messages.agents import Ping
-from mesos_actor.protocol.messages.scheduler import FromExecutor, Teardown
+from mesos_actor.protocol.messages.gateway import FrameworkCall
+from mesos_actor.protocol.messages.scheduler import FromExecutor, Refused, Teardown
 from mesos_actor.transport import zmq_sending
-from mesos_actor.transport.codec import FRAME_TARGET_MESSAGES, MAX_FRAME_MESSAGES, Batch, encode_header
+from mesos_actor.transport.codec import (
+    FRAME_TARGET_MESSAGES,
+    MAX_CLIENT_VALUES,
+    MAX_FRAME_MESSAGES,
+    Batch,
+    encode_header,
+)
 from mesos_actor.transport.intake import MESSAGE_COST_BYTES
 from mesos_actor.transport.security import CLUSTER, Keys, create_client_key, load_keys
 from mesos_actor.transport.settings import TransportSettings
@@ -71,6 +78,29 @@ def test_a_frame_of_too_many_messages_ends_the_link_and_says_why(world: ZmqWorld
     assert ("link_ended", "peer:too-many-messages-in-a-frame") in [(e, f.get("reason")) for e, f in flooder.reports]
     assert len(master.delivered) == 2
     assert other.lost == []
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_clients_message_of_too_many_values_is_refused_undecoded(
+    world: ZmqWorld, keys: Keys, bob: Keys, is_first: bool
+) -> None:
+    master, client, agent = world.listening(keys), world.end(bob), world.end(keys)
+    if not is_first:
+        connected(world, client, master)
+        master.delivered.clear()
+    to, dense = address(master.node, "master"), FrameworkCall({"a": [0] * MAX_CLIENT_VALUES})
+    long = FrameworkCall({"a": "x" * 2 * MAX_CLIENT_VALUES})
+    client.send(to, dense)
+    client.send(to, long)
+    world.run_until(lambda: bool(client.delivered and master.delivered))
+    agent.send(to, dense)
+    world.run_until(lambda: len(master.delivered) == 2)
+
+    refusal = client.delivered[0].message
+    assert isinstance(refusal, Refused)
+    assert (refusal.reason, refusal.about) == ("malformed", "FrameworkCall")
+    assert "values or more" in refusal.text
+    assert [found.message for found in master.delivered] == [long, dense]
 
 
 def test_long_unreadable_frames_are_read_one_at_a_time(
